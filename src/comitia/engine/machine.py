@@ -63,6 +63,10 @@ class EngineMachine(FileOwner):
     """
     expires_data = False
     """`due` is never true, so the journal of a stalled machine omits other services' batches."""
+    derived_databases: tuple[str, ...] = ()
+    """The files that each member derives from its own databases.  They are in no snapshot, and stay
+    if a snapshot only advances the state.  A repair moves them away with the whole directory.
+    """
     content_format = "rows 1"
     supported_level = level = 0  # the multiplexer keeps the feature level
 
@@ -364,7 +368,8 @@ class EngineMachine(FileOwner):
         self.close_files()  # if unpacking fails, no request may start an engine on half the files
         if header.number or self.number:
             assert self._host is not None, "the machine has no directory: call open_files first"
-            self._unpacked_bytes = snapshots.unpack(rest, header, Path(self._host.directory))
+            kept = self.derived_databases if header.number >= self.number else ()
+            self._unpacked_bytes = snapshots.unpack(rest, header, Path(self._host.directory), kept)
         self._stop()
         self._adopt(header, rest)
 

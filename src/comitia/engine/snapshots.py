@@ -8,9 +8,10 @@ If a name comes again, its file continues.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -97,11 +98,11 @@ def chunks_of(header: bytes, readers: Sequence[FileReader]) -> Iterator[bytes]:
         yield from reader.chunks()
 
 
-def unpack(chunks: Iterable[bytes], header: Header, into: Path) -> int:
+def unpack(chunks: Iterable[bytes], header: Header, into: Path, kept: Container[str] = ()) -> int:
     """Replace the database files in the directory `into` by those in `chunks`; return their size.
 
-    A crash in between does no harm: the member then starts from the same snapshot again.  Raises
-    DecodeError and FileError.
+    The files of the databases in `kept` stay.  A crash in between does no harm: the member then
+    starts from the same snapshot again.  Raises DecodeError and FileError.
     """
     suffixes = directory.COPIED_SUFFIXES
     names = {(name + suffix).encode() for name in header.databases for suffix in suffixes}
@@ -111,7 +112,8 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path) -> int:
         with contextlib.ExitStack() as opened:
             opened.callback(os.close, directory.lock(into))
             for path in directory.database_files(into):
-                path.unlink()
+                if path.name.partition(directory.SUFFIX)[0] not in kept:
+                    path.unlink()
             for chunk in chunks:
                 if chunk[:1] == DATA and files:
                     extend(files[current], chunk[1:])
@@ -128,6 +130,9 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path) -> int:
             sync_directory(into)
             return sum(file.tell() for file in files.values())
     except OSError as error:
+        if kept and error.errno in (errno.ENOSPC, errno.EDQUOT):  # the next attempt gets their room
+            for path in directory.database_files(into):
+                path.unlink()
         raise FileError(f"{into}: a snapshot cannot be unpacked: {error}") from error
 
 

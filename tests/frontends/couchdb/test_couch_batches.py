@@ -75,7 +75,8 @@ def test_each_error_of_a_replicated_document_is_in_its_row(
 
 
 @pytest.mark.slow
-def test_a_document_whose_validation_never_ends_fails_alone(db: Client) -> None:
+def test_a_document_whose_validation_never_ends_fails_alone(db: Client, configure: Any) -> None:
+    configure("couchdb/os_process_timeout", "200")
     db.put("_design/a", validate_doc_update="doc => { while (doc._id == 'b'); }")
     db.put("_design/b", validate_doc_update="doc => { if (doc._id < 'd') throw {forbidden: 1} }")
     rows = replicate(db, *({"_id": id} for id in "abcd"))

@@ -27,7 +27,7 @@ from comitia.wire.couchdb.errors import CouchError
 
 @pytest.fixture(autouse=True)
 def no_background(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Indexer, "maintain", lambda self, reader: None)
+    monkeypatch.setattr(Indexer, "_work", lambda self, reader: None)
 
 
 def take_step(cluster: CouchCluster, db: Client, seq: int) -> bool:

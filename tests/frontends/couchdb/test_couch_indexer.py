@@ -15,19 +15,20 @@ from couch_views import VIEW, define, ids, pairs, store
 from timeouts import wait
 
 from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.function_log import Origin
 from comitia.engine.couchdb.sandbox import Sandboxes, Task
 from comitia.engine.couchdb.views import store as index_store
 from comitia.engine.couchdb.views import updater, view
 from comitia.engine.couchdb.views.index_file import IndexFile, IndexFileUnusable, Transaction
 from comitia.engine.couchdb.views.indexer import Indexer
 from comitia.engine.couchdb.views.positions import FIRST, LAST, position
-from comitia.engine.couchdb.views.reducers import BUILT_IN
+from comitia.engine.couchdb.views.reducers import Sum
 from comitia.frontends.couchdb import background_indexing
 from comitia.frontends.couchdb.hub import database_key
 from comitia.system import disk
 from comitia.wire.couchdb.collation import sort_key
 
-SUM = BUILT_IN["_sum"]
+SUM = Sum(Sandboxes(), Origin(), "v")
 
 
 @pytest.fixture(autouse=True)
@@ -179,7 +180,7 @@ def test_without_autoupdate_only_queries_update_an_index(db: Client) -> None:
 def test_a_write_is_not_missed_if_its_document_changes_again_during_the_build(
     cluster: CouchCluster, db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Indexer, "maintain", lambda self, reader: None)
+    monkeypatch.setattr(Indexer, "_work", lambda self, reader: None)
     hub = cluster.listener()._service.hub
     define(db)
     revision = db.put("a", key="old")  # a query that began now would wait for change 2
@@ -200,13 +201,13 @@ def test_a_write_is_not_missed_if_its_document_changes_again_during_the_build(
 def test_indexing_leaves_the_sandboxes_of_validation_alone(
     db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pools, run = {}, Sandboxes.run
+    pools, run = {}, Sandboxes._run
 
     def recorded(pool: Sandboxes, task: Task) -> Any:
         pools[task.kind] = pool
         return run(pool, task)
 
-    monkeypatch.setattr(Sandboxes, "run", recorded)
+    monkeypatch.setattr(Sandboxes, "_run", recorded)
     define(db, reduce="() => 1", validate_doc_update="function () {}")
     db.put("a")
     assert pairs(db) == [(None, 1)]

@@ -10,9 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from couch_cluster import Client, couch_cluster
+from couch_cluster import CONFIG, Client, couch_cluster
 
 from comitia.engine.couchdb import design_check, sandbox
+from comitia.engine.couchdb.function_log import Origin
 from comitia.frontends.couchdb.hub import Hub
 from comitia.system.process_usage import resident_bytes
 
@@ -91,6 +92,7 @@ def test_a_filter_sees_the_query_and_broken_code_is_named(db: Client) -> None:
 def test_code_that_never_ends_is_stopped_while_other_writes_go_on(tmp_path: Path) -> None:
     with couch_cluster(tmp_path, in_process=False) as cluster, ThreadPoolExecutor(3) as pool:
         db, other = cluster.client().new_database(), cluster.client().new_database()
+        cluster.client().ok("PUT", f"{CONFIG}/couchdb/os_process_timeout", "1000")
         db.put("d", text="a" * 50 + "!")
         greedy = "() => { for (const all = []; ; ) all.push('x'.repeat(1e5) + all.length) }"
         db.put("_design/a", validate_doc_update="() => { for (;;); }", filters={"f": greedy})
@@ -114,7 +116,8 @@ def test_the_functions_of_many_databases_share_the_memory_of_a_sandbox() -> None
     process = sandbox.Sandbox()
     try:
         for db in range(12):
-            assert process.run(sandbox.Task("filter", design, [b"[]"], db, ["f"])) == [None, [True]]
+            task = sandbox.Task("filter", design, [b"[]"], Origin(db), ["f"])
+            assert process.run(task, 5) == [None, [True], []]
             assert resident_bytes(process._process.pid) < sandbox.PROCESS_BYTES
     finally:
         process.close()
@@ -129,7 +132,7 @@ def test_a_sandbox_that_hangs_is_killed(monkeypatch: pytest.MonkeyPatch, size: i
     process = sandbox.Sandbox()
     process._process.send_signal(signal.SIGSTOP)
     with pytest.raises(sandbox.CouchError, match="try again"):
-        process.run(sandbox.Task("select", b"{}", [bytes(size)]))
+        process.run(sandbox.Task("select", b"{}", [bytes(size)]), 5)
     assert process._process.returncode == -signal.SIGKILL
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from couch_views import LIKE_SPIDERMONKEY
 
 from comitia.engine.couchdb.design_check import check_design
 from comitia.engine.couchdb.sandbox import Sandboxes, Task
@@ -24,7 +25,7 @@ def map_task(sources: list[str], *documents: Any) -> Task:
     views = {f"v{number}": {"map": source} for number, source in enumerate(sources)}
     lib = {"one": "module.exports = require('./two') - 1", "two": "module.exports = 2"}
     design = json.dumps({"views": views | {"lib": lib}}).encode()
-    return Task("map", design, [json.dumps(each).encode() for each in documents], 1, [*views])
+    return Task("map", design, [json.dumps(each).encode() for each in documents], path=[*views])
 
 
 def mapped(pool: Sandboxes, *sources: str) -> Any:
@@ -68,10 +69,26 @@ def test_expressions_have_one_value_at_all_members(
     assert mapped(pool, f"function () {{ emit({expression}) }}") == [[[value, None]]]
 
 
+@pytest.mark.parametrize(("expression", "value"), LIKE_SPIDERMONKEY.items())
+def test_sorting_and_dates_are_couchdbs_in_maps_and_validations(
+    pool: Sandboxes, expression: str, value: Any
+) -> None:
+    assert mapped(pool, f"() => emit({expression})") == [[[value, None]]]
+    design = json.dumps({"f": f"() => {{ throw {{forbidden: {{value: {expression}}}}} }}"}).encode()
+    [refusal] = pool.run(Task("validate", design, [b"[]"], path=["f"]))
+    assert refusal == [403, "forbidden", {"value": value}]
+
+
+def test_the_memory_and_the_result_of_a_map_grow_with_its_document(pool: Sandboxes) -> None:
+    [rows] = pool.run(map_task(["doc => emit(0, doc)"] * 3, {"text": "x" * 6_000_000}))
+    assert len(rows) > 18_000_000
+
+
 def test_a_map_does_not_disturb_the_others(pool: Sandboxes) -> None:
     rude = "function (doc) { doc.a.n = sum = 7; emit(0); doc.b.c }"
     endless = "function again() { again() }"
-    assert mapped(pool, rude, endless, "doc => emit(sum([doc.a.n]), 2)") == [[], [], [[1, 2]]]
+    first, second, third = mapped(pool, rude, endless, "doc => emit(sum([doc.a.n]), 2)")
+    assert (first[:9], second[:10], third) == ("TypeError", "RangeError", [[1, 2]])
 
 
 def test_a_call_that_runs_out_of_memory_fails_alone(pool: Sandboxes) -> None:
@@ -83,7 +100,7 @@ def test_a_call_that_runs_out_of_memory_fails_alone(pool: Sandboxes) -> None:
 
 def test_a_module_that_throws_does_so_every_time(pool: Sandboxes) -> None:
     design = {"f": "() => require('rules')", "rules": "Intl.Collator()"}
-    results = pool.run(Task("validate", json.dumps(design).encode(), [b"[]"] * 2, 1, ["f"]))
+    results = pool.run(Task("validate", json.dumps(design).encode(), [b"[]"] * 2, path=["f"]))
     assert [result[:2] for result in results] == [[500, "ReferenceError"]] * 2
 
 

@@ -9,6 +9,7 @@ import pytest
 from couch_cluster import Client
 from couch_views import VIEW, define, ids, pairs, store
 
+from comitia.engine.couchdb import function_log
 from comitia.engine.couchdb.views import mapping, query
 
 pytestmark = pytest.mark.slow
@@ -36,7 +37,10 @@ def test_a_map_that_throws_skips_the_document(db: Client) -> None:
     assert pairs(db) == [(0, None), (2, None)]
 
 
-def test_a_map_that_never_ends_fails_the_query_and_names_the_document(db: Client) -> None:
+def test_a_map_that_never_ends_fails_the_query_and_names_the_document(
+    db: Client, configure: Any
+) -> None:
+    configure("couchdb/os_process_timeout", "200")
     define(db, "while (doc.endless); emit(doc._id)")
     db.put("a")
     assert ids(db) == "a"
@@ -121,6 +125,74 @@ def test_a_reduction_that_does_not_shrink_is_refused(db: Client) -> None:
     assert db("GET", VIEW).error == (500, "reduce_overflow_error")
     assert pairs(db, key=7) == [(None, ["x" * 200])]
     assert len(pairs(db, reduce=False)) == 300
+
+
+def test_a_higher_timeout_lets_a_stopped_view_go_on_at_once(db: Client, configure: Any) -> None:
+    configure("couchdb/os_process_timeout", "1000")
+    define(db, "for (var n = 0; n < doc.steps; n++); emit(1)")
+    configure("couchdb/os_process_timeout", "10")
+    db.put("a", steps=5_000_000)
+    assert "os_process_timeout" in db("GET", VIEW).json["reason"]
+    configure("couchdb/os_process_timeout", "60000")
+    assert ids(db) == "a"
+
+
+@pytest.mark.parametrize("mode", ["false", "log"])
+def test_reduce_limit_is_obeyed_at_once(db: Client, configure: Any, mode: str) -> None:
+    map = "doc => { for (var n = 0; n < 1000; n++) emit(n, {[`name of ${n}`]: 1}) }"
+    merge = "(keys, values) => Object.assign({}, ...values)"
+    views = {"v": {"map": map, "reduce": "_sum"}, "w": {"map": map, "reduce": merge}}
+    db.put("_design/d", views=views)
+    db.put("a")
+    assert pairs(db)[0][1]["error"] == "builtin_reduce_error"
+    assert db("GET", "/_design/d/_view/w").error == (500, "reduce_overflow_error")
+    configure("query_server_config/reduce_limit", mode)
+    assert len(pairs(db)[0][1]) == 1000
+    assert db.get("/_design/d/_view/w") == db.get(VIEW)
+    notes = db.get("/_design/d/_info")["view_index"]["functions"]["views.v.reduce"]
+    assert ("warnings" in notes) == (mode == "log")
+
+
+def test_exceptions_and_messages_are_counted_and_logged_at_a_bounded_rate(
+    db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lines = []
+    monkeypatch.setattr(function_log, "ALL_LINES", 10_000)
+    monkeypatch.setattr(function_log.log, "warning", lambda event, **facts: lines.append(facts))
+    rules = (
+        "doc => { log({seen: doc._id}); if (doc.bad) doc.a.b; if (doc.no) throw {forbidden: 1} }"
+    )
+    body = "log('a\\nb'); Date.now(); emit(doc.key.length)"
+    define(
+        db, body, "() => { throw 'no sum' }", validate_doc_update=rules, filters={"f": "() => x"}
+    )
+    store(db, ok={"key": "k"}, bad={"bad": 1}, no={"no": 1}, **{f"{n:02}": {} for n in range(50)})
+    assert pairs(db) == [(None, None)]
+    assert db("GET", "/_changes?filter=d/f").status == 500
+    info = db.get("/_design/d/_info")["view_index"]
+    counts = {
+        (name, kind): notes["count"]
+        for name, kinds in info["functions"].items()
+        for kind, notes in kinds.items()
+    }
+    assert counts.pop(("views.v.reduce", "exceptions")) >= 1
+    assert counts == {
+        ("views.v.map", "exceptions"): 50,
+        ("views.v.map", "messages"): 51,
+        ("views.v.map", "warnings"): 51,
+        ("validate_doc_update", "messages"): 53,
+        ("validate_doc_update", "exceptions"): 1,
+        ("filters.f", "exceptions"): 1,
+    }
+    failures = [each for each in lines if "length" in each["text"]]
+    assert (failures[0]["id"], failures[0]["design"]) == ("'00'", f"'{db.prefix[1:]}/_design/d'")
+    assert len(failures) <= 2 * function_log.FUNCTION_LINES  # a period may have ended
+    assert not any("\n" in each["text"] for each in lines)
+
+    assert (info["omitted"]["v"]["count"], info["omitted"]["v"]["id"]) == (50, "00")
+    db.put("00", **db.get("/00"), key="now")
+    assert ids(db, reduce=False) == "ok00"
+    assert db.get("/_design/d/_info")["view_index"]["omitted"]["v"]["count"] == 49
 
 
 def test_equal_numbers_and_equivalent_strings_are_one_key(db: Client) -> None:

@@ -159,12 +159,14 @@ def _document_filter(
     if not isinstance(field_value(msgspec.json.decode(design), path), str):
         raise not_found(f"missing json key: {path[1]}")
 
+    origin = tables.origin(filter.design)
+
     def accepts(texts: list[bytes]) -> list[Any]:
         if filter.view:
-            emitted = reader.sandboxes.run(Task("map", design, texts, tables.db, [filter.view]))
-            return [rows != b"[[]]" for rows in emitted]
+            emitted = reader.sandboxes.run(Task("map", design, texts, origin, [filter.view]))
+            return [rows.startswith(b"[[[") for rows in emitted]
         calls = [b"[%b,%b]" % (text, filter.request) for text in texts]
-        return reader.sandboxes.run(Task("filter", design, calls, tables.db, path))
+        return reader.sandboxes.run(Task("filter", design, calls, origin, path))
 
     options = m.Options(conflicts=conflicts)
     return DocumentFilter(accepts, options, len(filter.request), sees_revisions=True)

@@ -55,7 +55,7 @@ def check_design(sandboxes: Sandboxes, body: bytes) -> None:
         paths.append([VALIDATE])
     if design.language.lower() == JAVASCRIPT and has_javascript():
         for path in paths:
-            sandboxes.run(Task("compile", body, [], 0, path))
+            sandboxes.run(Task("compile", body, [], path=path))
 
 
 def check_validation_language(language: object) -> None:

@@ -52,13 +52,21 @@ class CouchExecutor(Executor):
             self._sql(f"BEGIN; {SCHEMA} COMMIT")
         budget = ReadBudget(READ_SHARES * engine_share(memory_limit()))
         self._reader = SnapshotReader(database, budget)
-        self._indexer = Indexer(database.path.parent)
+        self._indexer = Indexer(database.path.parent, self._reader.sandboxes)
+        self._has_current_limits = False
+        self._load_limits()
         self._swept = False
         self._unvalidated: set[int] = set()  # the databases whose validation cannot run here
         self._changed_designs: set[int] = set()
         if not has_javascript():
             self._changed_designs = {db for (db,) in self._sql("SELECT db FROM dbs")}
             self._note_validators()
+
+    def _load_limits(self) -> None:
+        if not self._has_current_limits:
+            settings = dict(self._sql("SELECT section || '/' || key, value FROM settings"))
+            self._reader.sandboxes.limits.load(settings)
+            self._has_current_limits = True
 
     def _note_validators(self) -> None:
         """Update `_unvalidated`.  Only some members do this, so it is no part of a command."""
@@ -89,6 +97,7 @@ class CouchExecutor(Executor):
         results = super().execute_batch(commands)
         self._indexer.note_changes(self.database.events)
         self._note_validators()
+        self._load_limits()
         if self._swept:  # the file shrinks at a checkpoint, and a full disk admits no more writes
             self._sql("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         return results
@@ -179,8 +188,11 @@ class CouchExecutor(Executor):
                 results.append(error.args)
         trees.save()
         self._reader.ranks.record(command.db, trees.journal)
-        if not has_javascript() and any(each.id.startswith(DESIGN) for each in command.documents):
-            self._changed_designs.add(command.db)
+        for change in trees.journal:
+            if change.id.startswith(DESIGN):
+                self._reader.sandboxes.log.forget(command.db, change.id)
+                if not has_javascript():
+                    self._changed_designs.add(command.db)
         if trees.seq != seq:
             self.database.publish(command.db)
         return results
@@ -194,6 +206,7 @@ class CouchExecutor(Executor):
         return results
 
     def _configure(self, section: str, key: str, value: str | None) -> str | None:
+        self._has_current_limits = False
         delete = "DELETE FROM settings WHERE section = ? AND key = ? RETURNING value"
         old: str | None = self._sql(delete, (section, key)).get
         if value is not None:

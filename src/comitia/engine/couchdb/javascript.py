@@ -4,46 +4,83 @@ from __future__ import annotations
 
 import json
 import resource
-from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
 
+from comitia.engine.couchdb.function_log import Notes
 from comitia.engine.couchdb.sandbox import Task, runtime_source
+from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.wire.couchdb.collation import sort_key
 from comitia.wire.couchdb.errors import CouchError
 from comitia.wire.couchdb.json_text import parse_json
 
 MEMORY_BYTES: Final = 32 << 20
-"""The memory of a design document's functions, besides that for their arguments."""
+RESULT_BYTES: Final = 16 << 20
+"""The memory of a call and the size of its result, besides the parts that grow with its input."""
+VALUE_EXPANSION: Final = 64
+"""Values in QuickJS take at most this many times the bytes of their JSON, as empty objects do."""
+RESULT_EXPANSION: Final = 4
+"""A function may return this many times its input, so that each view can emit a whole document."""
 STACK_BYTES: Final = 6 << 20
-MAX_RESULT_BYTES: Final = 16 << 20
 _STATUSES: Final = {"unauthorized": 401, "forbidden": 403}
 
+_AFFORDABLE_BYTES: Final = engine_share(memory_limit())
+"""Read at the import, since the process lowers its own limit during a task."""
+_decode_notes = msgspec.json.Decoder(list[Notes]).decode
 
-def function_of(task: Task) -> Callable[[bytes], Any]:
-    """Return the function that makes one call of `task`.  Both raise CouchError."""
-    import quickjs
 
-    context, function = _compile(task.db, task.kind, task.source, json.dumps(task.path))
-    name = ", ".join(task.path) if task.kind == "map" else ".".join(task.path)
+def _result_growth(task: Task, argument_bytes: int) -> int:
+    return RESULT_EXPANSION * argument_bytes * (len(task.path) if task.kind == "map" else 1)
 
-    def call(arguments: bytes) -> Any:
-        context.set_memory_limit(MEMORY_BYTES + 16 * (len(task.source) + len(arguments)))
-        try:
-            result = function(arguments.decode())
-        except (quickjs.JSException, MemoryError) as error:
-            forget_functions()  # the context may be out of memory
-            raise CouchError(500, "javascript_error", f"{name}: {_first_line(error)}") from None
-        if not isinstance(result, str):
+
+def memory_bytes(task: Task, argument_bytes: int) -> int:
+    """Return the memory that a call gets for its input and its result, besides `MEMORY_BYTES`."""
+    values = VALUE_EXPANSION * (len(task.source) + argument_bytes)
+    wanted = values + 4 * _result_growth(task, argument_bytes)
+    return min(wanted, max(_AFFORDABLE_BYTES, values // 4))
+
+
+class Function:
+    """The compiled function of a task, or all its maps.  The methods raise CouchError."""
+
+    def __init__(self, task: Task) -> None:
+        self._task = task
+        path = json.dumps(task.path)
+        self._context, self._function = _compile(task.origin.db, task.kind, task.source, path)
+
+    def __call__(self, arguments: bytes) -> Any:
+        """Return the result of one call."""
+        task = self._task
+        self._context.set_memory_limit(MEMORY_BYTES + memory_bytes(task, len(arguments)))
+        if not isinstance(result := self._evaluate(arguments.decode()), str):
             return result
-        if len(text := result.encode()) > MAX_RESULT_BYTES:
-            reason = f"{name}: a result may have {MAX_RESULT_BYTES:,} bytes"
-            raise CouchError(500, "javascript_error", reason)
+        limit = RESULT_BYTES + _result_growth(task, len(arguments))
+        if len(text := result.encode()) > limit:
+            raise self._error(f"the result may have {limit:,} bytes")
         return _refusal(text) if task.kind == "validate" else text
 
-    return call
+    def take_notes(self) -> list[Notes]:
+        """Return the exceptions and messages since the last time."""
+        self._context.set_memory_limit(-1)  # the last call may have exhausted it
+        try:
+            return _decode_notes(self._evaluate(None))
+        except (msgspec.MsgspecError, TypeError):  # the function has replaced `toJSON`, for example
+            text = "the function has changed built-in objects, so its notes are unreadable"
+            return [Notes(self._task.function_name, "warnings", 1, [("", text)])]
+
+    def _evaluate(self, text: str | None) -> Any:
+        import quickjs
+
+        try:
+            return self._function(text)
+        except (quickjs.JSException, MemoryError) as error:
+            forget_functions()  # the context may be out of memory
+            raise self._error(_first_line(error)) from None
+
+    def _error(self, reason: str) -> CouchError:
+        return CouchError(500, "javascript_error", f"{self._task.function_name}: {reason}")
 
 
 def forget_functions() -> None:

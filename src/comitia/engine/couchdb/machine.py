@@ -23,6 +23,7 @@ from comitia.machines.state_machine import Command
 from comitia.system import random
 
 FILE: Final = "main"
+INDEX_FILE: Final = "indexes"
 RULES_CHANGED: Final = "RULES_CHANGED"
 """The reply to a command that was checked against outdated rules, and has no effect."""
 VERSIONS: Final = 1024
@@ -36,6 +37,7 @@ class CouchDb(EngineMachine):
 
     directory_name = "couchdb"
     executor = "comitia.engine.couchdb.executor:CouchExecutor"
+    derived_databases = (INDEX_FILE,)
 
     def __init__(self) -> None:
         super().__init__()
@@ -43,7 +45,7 @@ class CouchDb(EngineMachine):
         """Called in the event loop if indexes may need work, with whether a client wants it."""
         self._versions: dict[int, int] = {}
         self.loaded_snapshots = 0
-        """No event tells waiting feeds what a snapshot has changed."""
+        """Also counts the engine's restarts.  No event tells feeds what a snapshot has changed."""
         self.on_rules_changed: Callable[[list[bytes]], None] = lambda keys: None
         """Called with the keys of the rules that a command changes."""
 

@@ -343,11 +343,12 @@ class GetAttachment(Message):
 
 
 class BulkGet(Message):
-    """Answers `_bulk_get`."""
+    """Answers `_bulk_get`; with `boundary`, as MIME parts."""
 
     db: int
     wanted: list[bytes]
     options: Options
+    boundary: str = ""
 
 
 class RevsDiff(Message):
@@ -455,7 +456,21 @@ class UpdateIndex(Message):
 
 
 class MaintainIndexes(Message):
-    """Lets the indexer take a step; the answer is the seconds until the next one, or None."""
+    """Lets the indexer take a step; the answer is its `IndexProgress`.
+
+    The member must have caught up with the log, since the first step lists what it must rebuild.
+    """
+
+
+class IndexProgress(msgspec.Struct, array_like=True):
+    """The work that is left after a step of the indexer."""
+
+    delay_s: float | None
+    """The time until the next step, if one is needed."""
+    rebuilding: list[str]
+    """The signatures of some of the indexes that the member is rebuilding."""
+    unfinished: list[str] | None
+    """The signatures of all indexes that are missing or behind; None if they are too many."""
 
 
 class GetIndexInfo(Message):

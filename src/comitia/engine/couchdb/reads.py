@@ -10,13 +10,14 @@ import msgspec
 
 from comitia.engine.couchdb import attachments, listings, validation
 from comitia.engine.couchdb import messages as m
+from comitia.engine.couchdb.bulk_get import BulkGet
 from comitia.engine.couchdb.changes import changes
 from comitia.engine.couchdb.design_check import check_design
+from comitia.engine.couchdb.latest import Resolver
 from comitia.engine.couchdb.mango.explain import explain
 from comitia.engine.couchdb.mango.find import find
 from comitia.engine.couchdb.mango.plan import make_plan
-from comitia.engine.couchdb.read_budget import COPIES
-from comitia.engine.couchdb.rendering import JSON, as_mime, render, render_local, resolve
+from comitia.engine.couchdb.rendering import JSON, as_mime, as_part, render, render_local
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Entry, Sql, Tables
 from comitia.engine.couchdb.views.indexer import Indexer
@@ -27,16 +28,16 @@ from comitia.wire.couchdb.documents import (
     USERS,
     Attachment,
     Revision,
-    check_id,
     parse_revision,
 )
-from comitia.wire.couchdb.errors import CouchError, bad_request, not_found, too_large
+from comitia.wire.couchdb.errors import not_found
 from comitia.wire.couchdb.json_text import to_json
 from comitia.wire.couchdb.multipart import write_parts
 from comitia.wire.couchdb.selectors import normalize
 
 JSON_HEAD: Final[m.Head] = JSON, []
-MAX_ROW_BYTES: Final = 256 << 20
+DISK_FORMAT_VERSION: Final = 8
+"""That of CouchDB 3.3; typed clients require the field."""
 
 
 def answer(reader: SnapshotReader, read: m.AnyRead, indexer: Indexer) -> Iterator[Any]:
@@ -52,11 +53,10 @@ def answer(reader: SnapshotReader, read: m.AnyRead, indexer: Indexer) -> Iterato
             yield from attachments.respond(reader, read, *_find_attachment(reader, read))
         case m.DescribeAttachment():
             yield attachments.describe(*_find_attachment(reader, read))
-        case m.BulkGet(db, wanted, options):
-            rows = reader.rendered(
-                db, wanted, lambda tables, row: _bulk_get_row(tables, row, options)
-            )
-            yield from _enclosed(b'{"results":[', rows, b"]}")
+        case m.BulkGet() if read.boundary:
+            yield from _multipart(read.boundary, BulkGet(reader, read).parts())
+        case m.BulkGet():
+            yield from _enclosed(b'{"results":[', BulkGet(reader, read).rows(), b"]}")
         case m.RevsDiff(db, offered):
             revisions = {id: [*map(parse_revision, names)] for id, names in offered.items()}
             yield from _enclosed(b"{", reader.rendered(db, revisions.items(), _missing), b"}")
@@ -102,6 +102,11 @@ def _enclosed(start: bytes, chunks: Iterator[bytes], end: bytes) -> Iterator[Any
     yield end
 
 
+def _multipart(boundary: str, parts: Iterator[tuple[str, Iterator[bytes]]]) -> Iterator[Any]:
+    yield f'multipart/mixed; boundary="{boundary}"', []
+    yield from write_parts(boundary, parts)
+
+
 def _look_up(sql: Sql, read: m.AnyRead) -> Any:
     def named(name: str) -> Tables | None:
         db = sql("SELECT db FROM dbs WHERE name = ?", (name,)).get
@@ -131,6 +136,7 @@ def _look_up(sql: Sql, read: m.AnyRead) -> Any:
                 "doc_del_count": tables.deleted,
                 "sizes": dict.fromkeys(("file", "external", "active"), tables.bytes),
                 "props": {},
+                "disk_format_version": DISK_FORMAT_VERSION,
                 "compact_running": tables.compacting,
                 "instance_start_time": m.instance_start_time(tables.epoch),
             }
@@ -153,7 +159,7 @@ def _document(reader: SnapshotReader, read: m.GetDocument) -> Iterator[Any]:
         return
     with reader.tables(read.db) as tables:
         entry, revision = _find_revision(tables, read.id, read.revision)
-        revision = resolve(tables, entry, [revision], read.options.latest)[0]
+        revision = Resolver(read.options.latest).resolve(tables, entry, [revision])[0]
         rendition = render(tables, entry, revision, read.options, bool(read.boundary))
     if rendition is None:
         raise not_found()
@@ -165,7 +171,7 @@ def _document(reader: SnapshotReader, read: m.GetDocument) -> Iterator[Any]:
 def _open_revisions(reader: SnapshotReader, read: m.OpenRevisions) -> Iterator[Any]:
     with reader.tables(read.db) as tables:
         entry = tables.entry(read.id)
-        revisions = resolve(tables, entry, read.revisions, read.options.latest)
+        revisions = Resolver(read.options.latest).resolve(tables, entry, read.revisions)
     if read.revisions is None and entry is None:
         raise not_found()
 
@@ -176,15 +182,10 @@ def _open_revisions(reader: SnapshotReader, read: m.OpenRevisions) -> Iterator[A
     def part(revision: Revision) -> tuple[str, Iterator[bytes]]:
         with reader.tables(read.db) as tables:
             found = render(tables, entry, revision, read.options, True) if entry else None
-        if found is None:
-            missing = to_json({"missing": str(revision)})
-            return f'Content-Type: {JSON}; error="true"', iter([missing])
-        content_type, chunks = as_mime(reader, found, read.boundary[::-1])
-        return f"Content-Type: {content_type}", chunks
+        return as_part(reader, found or to_json({"missing": str(revision)}), read.boundary)
 
     if read.boundary:
-        yield f'multipart/mixed; boundary="{read.boundary}"', []
-        yield from write_parts(read.boundary, map(part, revisions))
+        yield from _multipart(read.boundary, map(part, revisions))
     else:
         yield from _enclosed(b"[", reader.rendered(read.db, revisions, row), b"]")
 
@@ -200,36 +201,6 @@ def _find_attachment(
     if (attachment := content.attachments.get(read.name)) is None:
         raise not_found("Document is missing attachment")
     return revision, attachment
-
-
-def _bulk_get_row(tables: Tables, text: bytes, options: m.Options) -> bytes:
-    wanted = msgspec.json.decode(text)
-    id, rev = wanted.get("id"), wanted.get("rev")
-
-    def failure(error: CouchError, rev: object) -> bytes:
-        return to_json({"error": {"id": id, "rev": rev} | error.as_json()})
-
-    try:
-        entry = tables.entry(check_id(id))
-        if not isinstance(since := wanted.get("atts_since", []), list):
-            raise bad_request("atts_since must be a list of revisions")
-        if since:
-            options = msgspec.structs.replace(options, atts_since=[*map(parse_revision, since)])
-        named = None if rev is None else [parse_revision(rev)]
-        docs, size = [], 0
-        for revision in resolve(tables, entry, named, options.latest):
-            found = render(tables, entry, revision, options) if entry else None
-            docs.append(b'{"ok":%b}' % found.json if found else failure(not_found(), str(revision)))
-            if (size := size + len(docs[-1])) > MAX_ROW_BYTES:
-                raise too_large(f"the revisions of {id} within one row", MAX_ROW_BYTES)
-            if len(docs) > 1:
-                tables.reserve(COPIES * size)
-    except CouchError as error:
-        if error.status != 400:  # a replicating client would skip the document for good
-            raise
-        docs = [failure(error, rev)]
-    rows = b",".join(docs) or failure(not_found(), "undefined")
-    return b'{"id":%b,"docs":[%b]}' % (to_json(id), rows)
 
 
 def _missing(tables: Tables, offered: tuple[str, list[Revision]]) -> bytes:

@@ -95,19 +95,14 @@ def render_local(tables: Tables, id: str) -> bytes:
     return join_objects(to_json({"_id": id, "_rev": f"0-{row[0]}"}), row[1])
 
 
-def resolve(
-    tables: Tables, entry: Entry | None, revisions: list[Revision] | None, latest: bool
-) -> list[Revision]:
-    """Return `revisions`, or all leaves for None; with `latest`, leaves replace their ancestors."""
-    if revisions is None:
-        return sorted(tables.leaves(entry.doc)) if entry else []
-    found: dict[Revision, list[Revision]] = {revision: [] for revision in revisions}
-    if latest and entry and any(tables.row("leaf", entry.doc, each) == (0,) for each in found):
-        for leaf in tables.leaves(entry.doc):
-            for ancestor, _ in tables.history(entry.doc, leaf):
-                if ancestor in found:
-                    found[ancestor].append(leaf)
-    return list(dict.fromkeys(each for named, later in found.items() for each in later or [named]))
+def as_part(
+    reader: SnapshotReader, rendition: Rendition | bytes, boundary: str
+) -> tuple[str, Iterator[bytes]]:
+    """Return the header and the chunks of a revision, or of an error's JSON, as a MIME part."""
+    if isinstance(rendition, bytes):
+        return f'Content-Type: {JSON}; error="true"', iter([rendition])
+    content_type, chunks = as_mime(reader, rendition, boundary[::-1])
+    return f"Content-Type: {content_type}", chunks
 
 
 def as_mime(

@@ -1,10 +1,39 @@
 // What CouchDB offers to the functions of a design document, and how it calls each kind of them.
-// javascript.py evaluates this file in a new context.  The result is a function for one call.
+// javascript.py evaluates this file in a new context.  The result is a function for one call;
+// for `null`, it returns the notes of the calls so far.
 (kind, designText, pathText) => {
   const {parse, stringify} = JSON;
   const design = parse(designText), path = parse(pathText);
   const at = names => names.reduce((value, name) => value?.[name], design);
   let emitted = [];
+
+  // -- notes for the member's log --
+
+  const SAMPLES = 10, TEXT_LENGTH = 500;
+  const notes = new Map();
+  let running = path.join('.'), runningId;  // the function, and its document
+
+  function note(kind, value) {
+    const key = `${kind} ${running}`;
+    if (!notes.has(key)) notes.set(key, [running, kind, 0, []]);
+    const entry = notes.get(key), id = typeof runningId === 'string' ? runningId : '';
+    entry[3][Math.min(entry[2]++, SAMPLES - 1)] = [id, describe(value).slice(0, TEXT_LENGTH)];
+  }
+
+  function describe(value) {
+    try {
+      return typeof value === 'string' ? value : asText(value);
+    } catch (error) {
+      rethrowIfOutOfMemory(error);
+      return 'a value that has no JSON';
+    }
+  }
+
+  function takeNotes() {
+    const text = toJson([...notes.values()]);
+    notes.clear();
+    return text;
+  }
 
   // -- compilation --
 
@@ -12,7 +41,7 @@
   const helpers = {
     emit: (key, value) => { emitted.push([key, value]); },
     isArray: Array.isArray,
-    log: () => {},
+    log: message => note('messages', message),
     sum: values => Object.values(values ?? []).reduce((total, value) => total + value, 0),
     toJSON: stringify,
   };
@@ -74,6 +103,7 @@
   }
 
   function compile(names) {
+    running = names.join('.');
     try {
       const source = at(names);
       if (typeof source !== 'string') throw new TypeError('the source is no string');
@@ -87,11 +117,11 @@
 
   // -- what SpiderMonkey has, and QuickJS lacks --
 
+  const nativeExec = RegExp.prototype.exec;
   function addRegExpProperties() {
-    const exec = RegExp.prototype.exec;
     let last = Object.assign([''], {index: 0, input: ''});
     RegExp.prototype.exec = function (text) {  // test, match, replace and split call it too
-      const match = exec.call(this, text);
+      const match = nativeExec.call(this, text);
       if (match) last = Object.assign([], match);
       return match;
     };
@@ -114,17 +144,85 @@
     return collate(toJson([String(this), String(other)]));
   };
 
+  // SpiderMonkey's merge sort asks only whether an earlier element is greater than a later one.  So
+  // it accepts comparisons such as `a > b`.  It also writes every element, even to a frozen array.
+  const sort = Array.prototype.sort;
+  replace(Array.prototype, 'sort', function (compare) {
+    if (this.length > 1 && Object.isFrozen(this)) throw new TypeError('0 is read-only');
+    if (typeof compare !== 'function') return sort.call(this, compare);
+    const items = Array.prototype.filter.call(this, () => true), length = this.length;
+    const places = [];
+    for (let at = 0; at < items.length; at++) if (items[at] !== undefined) places.push(at);
+    sort.call(places, (a, b) => a < b
+      ? (compare(items[a], items[b]) > 0 ? 1 : -1)
+      : (compare(items[b], items[a]) > 0 ? -1 : 1));
+    for (let at = 0; at < items.length; at++) this[at] = items[places[at]];
+    for (let at = items.length; at < length; at++) delete this[at];
+    return this;
+  });
+
+  function replace(object, name, value) {
+    Object.defineProperty(object, name, {value, writable: true, configurable: true});
+  }
+
+  // QuickJS finds a date in nearly any text with a number.  SpiderMonkey needs ISO 8601 with a day
+  // that exists, or else a day, a month and a year, without other words, dots or hyphens.
+  const ISO_DATE = /^([+-]\d{6}|\d{4})(?:-(\d\d?)(?:-(\d\d?))?)?(?:[T ][\d:.]+(?:Z|[+-]\d\d:?\d\d)?)?$/;
+  const NO_PART_OF_DAY = /\(.*?\)|\d+:\d+(:\d+)?|[+-]\d+(:\d+)?|\b([ap]m|gmt|utc?|[ecmp][sd]t|(mon|tue|wed|thu|fri|sat|sun)[a-z]*)\b/gi;
+  const DAY = /^[\s,/]*(?:(?:\d+\b|(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)[\s,/]*){3}$/i;
+  const DATE_LENGTH = 200;
+  const NativeDate = Date, parseLeniently = Date.parse;
+  function parseDate(value) {
+    const text = String(value);
+    if (text.length > DATE_LENGTH) return NaN;  // the patterns would take quadratic time
+    const iso = ISO_DATE.exec(text);
+    if (iso === null) return DAY.test(text.replace(NO_PART_OF_DAY, ' ')) ? parseLeniently(text) : NaN;
+    const year = +iso[1], month = +(iso[2] ?? 1), day = +(iso[3] ?? 1);
+    const days = new NativeDate(NativeDate.UTC(2000 + year % 400, month, 0)).getUTCDate();
+    return month >= 1 && month <= 12 && day >= 1 && day <= days ? parseLeniently(text) : NaN;
+  }
+  for (const pattern of [ISO_DATE, NO_PART_OF_DAY, DAY]) pattern.exec = nativeExec;  // no `RegExp.$1`
+
+  Date.parse = parseDate;
+  globalThis.Date = Date.prototype.constructor = new Proxy(Date, {
+    apply: () => String(new NativeDate(Date.now())),
+    construct(_, given, target) {
+      if (given.length === 0) given = [Date.now()];
+      else if (given.length === 1 && typeof given[0] === 'string') given = [parseDate(given[0])];
+      return Reflect.construct(NativeDate, given, target);
+    },
+  });
+
+  // Let a method return what `convert` makes of its result, which is CouchDB's for American English.
+  function localize(prototype, name, convert) {
+    const original = prototype[name];
+    replace(prototype, name, function (locale = 'en', options = undefined) {
+      if (name.startsWith('toLocale') && (options !== undefined || !/^en(-US)?$/.test(locale))) {
+        note('warnings', `${name} ignores its locale and its options`);
+      }
+      return convert(original.call(this));
+    });
+  }
+  const withZone = text => text.endsWith('GMT+0000') ? `${text} (UTC)` : text;
+  const withoutZeros = text => text.split(' ').map(
+    word => word.split('/').map(part => part[0] === '0' ? part.slice(1) : part).join('/')).join(' ');
+  for (const name of ['toString', 'toTimeString']) localize(Date.prototype, name, withZone);
+  for (const part of ['', 'Date', 'Time']) localize(Date.prototype, `toLocale${part}String`, withoutZeros);
+  const numberToString = Number.prototype.toString;
+  replace(Number.prototype, 'toLocaleString', function () {
+    note('warnings', 'toLocaleString of a number ignores locales');
+    return numberToString.call(this);
+  });
+
   // -- all members must compute the same index --
 
   let randomState = 1;
   function fixTimeAndChance() {
     Math.random = () => (randomState = randomState * 48271 % 0x7fffffff) / 0x7fffffff;
-    Date.now = () => 0;
-    globalThis.Date = Date.prototype.constructor = new Proxy(Date, {
-      apply: Original => String(new Original(0)),
-      construct: (Original, given, target) =>
-        Reflect.construct(Original, given.length ? given : [0], target),
-    });
+    Date.now = () => {
+      note('warnings', 'a view has no clock: the current time is the start of 1970');
+      return 0;
+    };
     delete globalThis.performance;
   }
 
@@ -157,6 +255,7 @@
       const reason = error?.[word];
       if (reason !== undefined) return [word, reason instanceof Error ? String(reason) : reason];
     }
+    note('exceptions', error);
     if (error instanceof Error) return [String(error.name), String(error)];
     if (Array.isArray(error) && error[0] === 'error') return [String(error[1]), error[2]];
     if (typeof error === 'string') return ['unknown_error', error];
@@ -170,10 +269,18 @@
   const paths = kind === 'map' ? path.map(view => ['views', view, 'map']) : [path];
   const functions = paths.map(compile), [compiled] = functions;
 
-  return {
+  const names = paths.map(each => each.join('.'));
+
+  function callWithDocument(text) {
+    const given = parse(text);
+    runningId = given[0]?._id;
+    return compiled.apply(design, given);
+  }
+
+  const call = {
     validate(text) {
       try {
-        compiled.apply(design, parse(text));
+        callWithDocument(text);
         return null;
       } catch (error) {
         rethrowIfOutOfMemory(error);
@@ -185,7 +292,7 @@
     filter(text) {
       emitted = [];
       try {
-        return Boolean(compiled.apply(design, parse(text)));
+        return Boolean(callWithDocument(text));
       } catch (error) {
         throw asText(error);
       }
@@ -193,7 +300,9 @@
 
     map(text) {
       const document = freeze(parse(text));
-      const rows = functions.map(map => {
+      runningId = document._id;
+      const rows = functions.map((map, number) => {
+        running = names[number];
         emitted = [];
         randomState = 1;
         try {
@@ -201,7 +310,8 @@
           return toJson(emitted);
         } catch (error) {
           rethrowIfOutOfMemory(error);
-          return '[]';
+          note('exceptions', error);
+          return toJson(describe(error).slice(0, TEXT_LENGTH));
         }
       });
       return ['[', rows, ']'].join('');  // `+` may give a rope, which Python's binding refuses
@@ -213,8 +323,10 @@
         return toJson(compiled(...parse(text)));
       } catch (error) {
         rethrowIfOutOfMemory(error);
+        note('exceptions', error);
         return 'null';
       }
     },
   }[kind];
+  return text => text === null ? takeNotes() : call(text);
 }

@@ -21,6 +21,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from comitia.engine.couchdb.function_limits import TIMEOUT, FunctionLimits
+from comitia.engine.couchdb.function_log import FunctionLog, Notes, Origin
 from comitia.system.child_process import start_module
 from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.system.watchdog import CHECK_S, Watchdog
@@ -32,8 +34,8 @@ PROCESS_BYTES: Final = 128 << 20
 """The memory of one process, besides that for the documents of its task."""
 MAX_WAITING: Final = 16
 """Fewer than the engine's reader threads, so that reads without users' code always find one."""
-LIMIT_S: Final = 1.0
-"""The processor time of one call."""
+REGEX_S: Final = 1.0
+"""The processor time for one document and the `$regex` of a query, which any reader may send."""
 SEND_S = 30
 """A process hangs if it reads nothing of a large task for this long."""
 
@@ -43,17 +45,25 @@ class Task(msgspec.Struct, array_like=True):
 
     kind: Literal["select", "filter", "validate", "map", "reduce", "compile"]
     """A selector or a filter returns a boolean, a validation None or the fields of an error, a
-    reduction its JSON, and "map" the JSON of a list with each view's keys and values."""
+    reduction its JSON, and "map" the JSON of a list with each view's keys and values,
+    or else with the text of its exception."""
     source: bytes
     """The selector, or the design document."""
     calls: list[bytes]
     """The JSON of each document for a selector or for maps, or else of each list of arguments."""
-    db: int = 0
+    origin: Origin = Origin()
     """Functions of different databases share no variables."""
     path: list[str] = []
     """Where the design document has the function; for "map", the names of the views."""
     may_end_early: bool = False
     """Whether the results of the first calls suffice, if those have been slow or large."""
+
+    @property
+    def function_name(self) -> str:
+        """The name of the function in messages."""
+        if self.kind == "map":
+            return ", ".join(f"views.{view}.map" for view in self.path)
+        return ".".join(self.path)
 
 
 @cache
@@ -91,16 +101,18 @@ class Sandbox:
         self._readable = select.poll()
         self._readable.register(self._connection, select.POLLIN)
 
-    def run(self, task: Task) -> Any:
-        """Return the process's answer.  Raises CouchError if the process has ended."""
+    def run(self, task: Task, limit_s: float) -> Any:
+        """Return an error, the results and the `Notes`.  Raises CouchError if the process ends."""
         try:
-            self._connection.send_bytes(msgspec.msgpack.encode(task))
+            self._connection.send_bytes(msgspec.msgpack.encode((task, limit_s)))
             self._await_answer()
             return msgspec.msgpack.decode(self._connection.recv_bytes())
         except (EOFError, OSError):
             self.close()
         if self._process.returncode == -SIGPROF:
-            reason = f"a function or a $regex has run for more than {LIMIT_S:g} s"
+            reason = f"a $regex has run for more than {limit_s:g} s"
+            if task.kind != "select":
+                reason = f"a function has run for more than {limit_s:g} s, the value of {TIMEOUT}"
             raise CouchError(500, "timeout", reason)
         raise unavailable("the process for JavaScript and $regex has ended; try again")
 
@@ -126,7 +138,16 @@ class Sandbox:
 class Sandboxes:
     """A pool of processes, which start when they are needed; any thread may use it."""
 
-    def __init__(self, processes: int = PROCESSES) -> None:
+    def __init__(
+        self, processes: int = PROCESSES, like: Sandboxes | None = None, indexes: bool = False
+    ) -> None:
+        """The pool shares the limits and the log of the one that it is `like`.
+
+        If it `indexes`, its selectors come from design documents, and get the time of functions.
+        """
+        self.limits: FunctionLimits = like.limits if like else FunctionLimits()
+        self.log: FunctionLog = like.log if like else FunctionLog()
+        self._indexes = indexes
         self._idle: list[Sandbox] = []
         self._admitted = threading.Semaphore(processes + MAX_WAITING)
         affordable = max(engine_share(memory_limit()) // PROCESS_BYTES, 1)
@@ -135,6 +156,20 @@ class Sandboxes:
 
     def run(self, task: Task) -> list[Any]:
         """Return the result of each call.  Raises CouchError."""
+        try:
+            return self._run(task)
+        except CouchError as error:
+            self._note_failure(task, error)
+            raise
+
+    def _note_failure(self, task: Task, error: CouchError) -> None:
+        if task.origin.design and not error.is_temporary:
+            self.log.add(
+                task.origin, Notes(task.function_name, "exceptions", 1, [("", str(error))])
+            )
+
+    def _run(self, task: Task) -> list[Any]:
+        is_query = task.kind == "select" and not self._indexes
         if task.kind != "select" and not has_javascript():
             raise unavailable("this member lacks JavaScript: its operator must install quickjs-ng")
         if not self._admitted.acquire(blocking=False):
@@ -142,10 +177,13 @@ class Sandboxes:
         try:
             with self._turn():
                 sandbox = self._take()
-                error, results = sandbox.run(task)
+                limit_s = REGEX_S if is_query else self.limits.timeout_s
+                error, results, notes = sandbox.run(task, limit_s)
                 self._idle.append(sandbox)
         finally:
             self._admitted.release()
+        for each in notes:
+            self.log.add(task.origin, Notes(*each))
         if error is not None:
             raise CouchError(*error)
         return list(results)
@@ -176,8 +214,10 @@ class Sandboxes:
         Raises CouchError if the function does not compile, or no process is available.
         """
         try:
-            yield from self.run(task)
+            yield from self._run(task)
         except CouchError as error:
+            if error.status != 500 or len(task.calls) == 1:
+                self._note_failure(task, error)
             if error.status != 500:
                 raise
             if len(task.calls) == 1:

@@ -15,7 +15,8 @@ from typing import Any, Final
 import msgspec
 
 from comitia.engine.couchdb import javascript
-from comitia.engine.couchdb.sandbox import LIMIT_S, PROCESS_BYTES, Task
+from comitia.engine.couchdb.function_log import Notes
+from comitia.engine.couchdb.sandbox import PROCESS_BYTES, Task
 from comitia.system.memory_limit import trim_heap
 from comitia.system.process_usage import resident_bytes
 from comitia.wire.couchdb.errors import CouchError
@@ -28,29 +29,34 @@ EARLY_END_BYTES: Final = 2 << 20
 """A task that may end early does so after this processor time, or with results of this size."""
 
 
-def _function(task: Task) -> Callable[[bytes], Any]:
-    if task.kind == "select":
-        matches = compile_selector(msgspec.json.decode(task.source))
-        return lambda text: matches(msgspec.json.decode(text))
-    return javascript.function_of(task)
-
-
-def _limited(function: Callable[[Any], Any], argument: Any) -> Any:
+def _limited(limit_s: float, function: Callable[..., Any], *arguments: Any) -> Any:
     """Call `function`.  The signal ends this process, whatever code it runs then.
 
     The limit counts processor time, so that a busy machine does not fail a good function.
     """
-    signal.setitimer(signal.ITIMER_PROF, LIMIT_S)
+    signal.setitimer(signal.ITIMER_PROF, limit_s)
     try:
-        return function(argument)
+        return function(*arguments)
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
 
 
-def _results(function: Callable[[bytes], Any], task: Task) -> list[Any]:
+def _run(task: Task, limit_s: float, notes: list[Notes]) -> list[Any]:
+    """Return the results, and add the function's `notes` even if it fails.  Raises CouchError."""
+    if task.kind == "select":
+        matches = _limited(limit_s, compile_selector, msgspec.json.decode(task.source))
+        return _results(lambda text: matches(msgspec.json.decode(text)), task, limit_s)
+    function = _limited(limit_s, javascript.Function, task)
+    try:
+        return _results(function, task, limit_s)
+    finally:
+        notes += _limited(limit_s, function.take_notes) if task.origin.design else []
+
+
+def _results(function: Callable[[bytes], Any], task: Task, limit_s: float) -> list[Any]:
     results, size, deadline_s = [], 0, time.process_time() + EARLY_END_S
     for call in task.calls:
-        results.append(result := _limited(function, call))
+        results.append(result := _limited(limit_s, function, call))
         if task.may_end_early:
             size += len(result)
             if size > EARLY_END_BYTES or time.process_time() > deadline_s:
@@ -70,6 +76,8 @@ def _memory_for(task: Task) -> Iterator[None]:
     soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
     sizes = [0, *map(len, task.calls)]
     limit = PROCESS_BYTES + sum(sizes) + EXPANSION * (len(task.source) + max(sizes))
+    if task.kind != "select":
+        limit += javascript.memory_bytes(task, max(sizes))
     if soft == resource.RLIM_INFINITY or limit < soft:
         resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
     try:
@@ -85,15 +93,14 @@ def main() -> None:
     engine = Connection(0)
     with contextlib.suppress(EOFError, ConnectionError):
         while True:
-            task = msgspec.msgpack.decode(engine.recv_bytes(), type=Task)
-            answer: tuple[Any, Any]
+            task, limit_s = msgspec.msgpack.decode(engine.recv_bytes(), type=tuple[Task, float])
+            notes: list[Notes] = []
+            answer: tuple[Any, ...]
             try:
                 with _memory_for(task):
-                    function = _limited(_function, task)
-                    answer = None, _results(function, task)
-                    del function  # only the cache may keep its context
+                    answer = None, _run(task, limit_s, notes), notes
             except CouchError as error:
-                answer = error.args, None
+                answer = error.args, None, notes
             engine.send_bytes(msgspec.msgpack.encode(answer))
 
 

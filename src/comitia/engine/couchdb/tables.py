@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, TypeAlias
 import apsw
 import msgspec
 
+from comitia.engine.couchdb.function_log import Origin
 from comitia.engine.couchdb.messages import IdRange
 from comitia.wire.couchdb.documents import DESIGN, Attachment, Document, Revision
 from comitia.wire.couchdb.errors import conflict, no_database
@@ -97,6 +98,10 @@ class Tables:
         self.security: bytes = row[2]
         self.revs_limit, self.seq, self.living, self.deleted, self.bytes = map(int, row[3:8])
         self.compacting = row[8] is not None
+
+    def origin(self, design: str) -> Origin:
+        """Return the origin of the functions in the design document `design`."""
+        return Origin(self.db, self.name, design)
 
     def sequence(self, seq: int) -> str:
         """Return the name by which clients know the change `seq`."""

@@ -26,15 +26,15 @@ TASK_BYTES: Final = 2 << 20
 WITH_HISTORY: Final = Options(revs=True)
 
 
-def validators(tables: Tables) -> list[bytes]:
-    """Return the design documents that validate writes."""
+def validators(tables: Tables) -> dict[str, bytes]:
+    """Return the design documents that validate writes, by their ids."""
     # A copy of CouchDB's `_users` brings `_auth`, whose rules the front end has built in.
     built_in = f"{DESIGN}_auth" if tables.name == USERS else None
-    return [
-        join_objects(to_json({"_id": id}), body)
+    return {
+        id: join_objects(to_json({"_id": id}), body)
         for id, body in tables.designs()
         if id != built_in and msgspec.json.decode(body).get(VALIDATE)
-    ]
+    }
 
 
 def check_stubs(reader: SnapshotReader, write: Write) -> None:
@@ -57,9 +57,9 @@ def validate(reader: SnapshotReader, read: Validate) -> list[Verdict]:
     with reader.tables(read.write.db) as tables:
         designs = validators(tables)
         verdicts, calls = _prepare_calls(tables, read)
-    for design in designs:
+    for id, design in designs.items():
         numbers = [n for n in calls if n < len(verdicts) and verdicts[n].error is None]
-        task = Task("validate", design, [calls[n] for n in numbers], read.write.db, [VALIDATE])
+        task = Task("validate", design, [calls[n] for n in numbers], tables.origin(id), [VALIDATE])
         for number, result in zip(numbers, _results(reader, task), strict=False):
             if isinstance(result, CouchError):
                 verdicts[number].error = result.args

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from comitia.engine.couchdb.machine import NO_JAVASCRIPT, CouchDb
 from comitia.frontends.couchdb.background_indexing import BackgroundIndexing
+from comitia.frontends.couchdb.rebuilds import Rebuilds
 from comitia.service.engine_backend import report_resources
 from comitia.service.listener import C, Listener
 from comitia.service.machine_backend import MachineBackend
@@ -17,12 +18,15 @@ class CouchBackground(Listener[C]):
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         self._indexing: BackgroundIndexing | None = None
+        self.rebuilds = Rebuilds(backend, machine, lambda: bool(self.port) and not self.unready())
 
     def start_maintenance(self) -> None:
-        self._indexing = self._indexing or BackgroundIndexing(self.machine)
+        if self._indexing is None:
+            self._indexing = BackgroundIndexing(self.machine, self.backend.member, self.rebuilds)
 
     def unready(self) -> str | None:
-        return super().unready() or self.backend.unready() or self._lacks_javascript()
+        reason = super().unready() or self.backend.unready()
+        return reason or self._lacks_javascript() or self.rebuilds.unready()
 
     def _lacks_javascript(self) -> str | None:
         """Return the alarm about JavaScript, unless no other member would serve clients better."""
@@ -42,6 +46,7 @@ class CouchBackground(Listener[C]):
         return summary
 
     async def close(self) -> None:
+        self.rebuilds.close()
         if self._indexing is not None:
             self._indexing.close()
         await super().close()

@@ -9,6 +9,8 @@ from typing import Any, Final
 import msgspec
 
 from comitia.engine.couchdb.machine import FILE, CouchDb
+from comitia.frontends.couchdb.rebuilds import Rebuilds
+from comitia.service.local_member import LocalMember
 
 DELAY_S: Final = 1.0
 """Writes gather for this long, because larger batches cost less."""
@@ -18,8 +20,9 @@ RETRY_S: Final = 5.0
 class BackgroundIndexing:
     """Sends one `MaintainIndexes` at a time.  It has no timer while there is no work."""
 
-    def __init__(self, machine: CouchDb) -> None:
-        self._machine, self._loop = machine, asyncio.get_running_loop()
+    def __init__(self, machine: CouchDb, member: LocalMember, rebuilds: Rebuilds) -> None:
+        self._machine, self._member, self._rebuilds = machine, member, rebuilds
+        self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._due_s = math.inf
         self._is_running = self._is_closed = False
@@ -46,20 +49,25 @@ class BackgroundIndexing:
         if not self._machine.is_engine_attached:
             self._schedule(RETRY_S)
             return
+        if not (self._member.id and self._member.peers.caught_up):
+            self._schedule(DELAY_S)  # an index may be ahead of the documents until then
+            return
         self._is_running = True
         answers: list[Any] = []
+        engine = self._machine.loaded_snapshots
 
         def on_end(error: str | None) -> None:
             if not self._is_closed:  # the thread that restores a snapshot may end the request
-                self._loop.call_soon_threadsafe(self._finish, answers)
+                self._loop.call_soon_threadsafe(self._finish, answers, engine)
 
         self._machine.request(
             FILE, msgspec.msgpack.encode(MaintainIndexes()), answers.extend, on_end
         )
 
-    def _finish(self, answers: list[Any]) -> None:
+    def _finish(self, answers: list[Any], engine: int) -> None:
         match answers:
-            case [[None, delay_s]]:
+            case [[None, [delay_s, rebuilding, unfinished]]]:
+                self._rebuilds.update(engine, rebuilding, unfinished)
                 if delay_s is not None:
                     self._schedule(delay_s)
             case _:  # the engine has stopped, or still replays the log; queries report the cause

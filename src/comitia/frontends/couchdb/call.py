@@ -23,7 +23,7 @@ from comitia.service.connection import ClientConnection
 from comitia.service.http import JSON, HttpRequest, HttpResponse
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
-from comitia.wire.couchdb.documents import Revision, parse_revision
+from comitia.wire.couchdb.documents import IMPORT_HEADER, Revision, parse_revision
 from comitia.wire.couchdb.errors import CouchError, bad_request, too_large, unavailable
 from comitia.wire.couchdb.json_text import (
     MAX_VALUES,
@@ -134,6 +134,11 @@ class Call:
     def hub(self) -> Hub:
         """The access to the cluster."""
         return self.service.hub
+
+    @property
+    def is_import(self) -> bool:
+        """Whether `comitia import` brings what others have written, perhaps under earlier rules."""
+        return self.caller.is_admin and self.request.headers.get(IMPORT_HEADER) == "true"
 
     @property
     def db(self) -> int:

@@ -91,7 +91,10 @@ class CouchConnection(HttpConnection):
         if (reason := listener.unready() if is_probe else listener.unavailable) is not None:
             raise unavailable(reason)
         await self._service.hub.barrier()
-        return await self._service.hub.settings()
+        settings = await self._service.hub.settings()
+        if is_probe and (reason := await listener.rebuilds.probe()) is not None:
+            raise unavailable(reason)
+        return settings
 
     async def _preflight(self, request: HttpRequest) -> HttpResponse:
         """Pass without a quorum if possible, or a browser could not show a 503 to its page."""

@@ -14,9 +14,9 @@ from comitia.quorums.survival import smallest_commit_quorum
 from comitia.service.http import HttpResponse
 from comitia.system import random
 from comitia.wire.couchdb.documents import MAX_HISTORY, REPLICATOR, USERS
-from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden
+from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden, not_implemented
 from comitia.wire.couchdb.json_text import to_json
-from comitia.wire.couchdb.names import DATABASE_NAME
+from comitia.wire.couchdb.names import DATABASE_NAME, is_named_like_users
 from comitia.wire.couchdb.security import check_security
 
 OK: Final = {"ok": True}
@@ -46,6 +46,8 @@ async def create(call: Call) -> HttpResponse:
 
 async def create_named(call: Call, name: str) -> None:
     """Create the database `name`.  Raises CouchError."""
+    if is_named_like_users(name) and not call.is_import:  # an import keeps it closed
+        raise not_implemented(f"only {USERS} hashes passwords and hides accounts: use another name")
     await call.hub.execute(m.Create(_checked(name), random.token_hex(16)), [database_key(name)])
 
 
@@ -129,4 +131,7 @@ async def bulk_get(call: Call) -> HttpResponse:
     if not isinstance(wanted, list) or not all(isinstance(each, dict) for each in wanted):
         raise bad_request("Missing JSON list of 'docs'.")
     read = m.BulkGet(call.db, [*map(to_json, wanted)], call.options())
+    accepted = call.request.headers.get("accept", "")
+    if "multipart/" in accepted and "application/json" not in accepted and "*/*" not in accepted:
+        read.boundary, read.options.attachments = random.token_hex(16), True
     return await call.hub.respond(read, call.request)

@@ -50,6 +50,7 @@ class IndexQueries:
 
     async def _catch_up(self, update: m.UpdateIndex, abandoned: asyncio.Event) -> None:
         index_lock = self._index_locks.setdefault((update.db, update.design), asyncio.Lock())
+        self._hub.machine.on_index_work(False)  # the query may have found the file damaged
         try:
             while True:
                 async with index_lock, self._step_lock:

@@ -10,6 +10,12 @@ import re
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
+from comitia.engine.couchdb.function_limits import (
+    DEFAULT_TIMEOUT_MS,
+    MAX_TIMEOUT_MS,
+    REDUCE_LIMIT,
+    TIMEOUT,
+)
 from comitia.system.http_rules import MAX_HEAD_BYTES
 from comitia.wire.couchdb.documents import MAX_ID_BYTES
 from comitia.wire.couchdb.errors import CouchError, bad_request, not_implemented
@@ -115,6 +121,12 @@ OBEYED: Final = {
         "60000", Number(86_400_000), "A feed waits this many milliseconds by default."),
     "chttpd/max_db_number_for_dbs_info_req": Obeyed(
         "100", Number(10_000), "`_dbs_info` takes this many `keys`."),
+    TIMEOUT: Obeyed(
+        str(DEFAULT_TIMEOUT_MS), Number(MAX_TIMEOUT_MS),
+        "A call of a function gets this many milliseconds of processor time.", 5),
+    REDUCE_LIMIT: Obeyed(
+        "true", Text("(?i)true|false|log", "true, false or log"),
+        "A reduction that does not shrink its input fails; with `log`, it is only logged.", 5),
     "mango/default_limit": Obeyed(
         "25", Number(1 << 31), "`_find` returns this many documents by default."),
     "mango/index_scan_warning_threshold": Obeyed(
@@ -153,7 +165,6 @@ FIXED: Final = {
     "mango/index_all_disabled": "false",
     "native_query_servers/enable_erlang_query_server": "false",
     "prometheus/additional_port": "false",
-    "query_server_config/reduce_limit": "true",
     "uuids/algorithm": "random",
 }
 """Settings that are refused, except with the value that describes what the server does anyway."""
@@ -198,8 +209,8 @@ REFUSED: Final = {
     "there is no login by JWT or by a proxy's headers": """
         chttpd/authentication_handlers jwt_auth/* jwt_keys/*""",
     "there are no virtual hosts": "cors:*/* vhosts/*",
-    "functions are JavaScript, with fixed limits": """
-        couchdb/os_process_timeout native_query_servers/* query_server_config/* query_servers/*""",
+    "functions are JavaScript, and run in the member's own processes": """
+        native_query_servers/* query_server_config/* query_servers/*""",
     "this server does not implement it": """
         chttpd/* chttpd_auth/* chttpd_auth_lockout/* cors/* couch_peruser/* couchdb/* csp/*
         daemons/* disk_monitor/* httpd_*_handlers/* indexers/* mango/* nouveau/* uuids/*""",

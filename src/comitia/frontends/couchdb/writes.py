@@ -19,7 +19,6 @@ from comitia.frontends.couchdb.hub import RulesChanged, database_key
 from comitia.system import random
 from comitia.wire.couchdb.documents import (
     DESIGN,
-    IMPORT_HEADER,
     LOCAL,
     REPLICATOR,
     USERS,
@@ -31,11 +30,13 @@ from comitia.wire.couchdb.documents import (
 from comitia.wire.couchdb.errors import (
     CouchError,
     bad_request,
+    forbidden,
     not_implemented,
     too_large,
     unavailable,
 )
 from comitia.wire.couchdb.json_text import to_json
+from comitia.wire.couchdb.names import is_named_like_users
 
 BATCH_DOCUMENTS: Final = 1000
 WRITE_TOGETHER_LEVEL: Final = 4
@@ -52,6 +53,8 @@ async def prepare(
         fields["_id"] = random.token_hex(16)
     if call.database.name == USERS:
         fields = await users.prepare(call, fields, new_edit)
+    elif is_named_like_users(call.database.name) and isinstance(fields.get("password"), str):
+        raise forbidden(f"only {USERS} hashes passwords, so this database would keep it as it is")
     document = parse_document(fields, new_edit)
     if call.database.name == REPLICATOR and is_pending_job(fields):
         raise not_implemented("a job runs only if a PUT or POST writes its document alone")
@@ -213,16 +216,11 @@ async def _check_design(call: Call, document: Document, new_edit: bool) -> None:
         await call.hub.ask(m.CheckDesign(document.body))
 
 
-def _is_import(call: Call) -> bool:
-    """An import brings documents that other users have written, perhaps under earlier rules."""
-    return call.caller.is_admin and call.request.headers.get(IMPORT_HEADER) == "true"
-
-
 async def _check(
     call: Call, batch: dict[int, Document], new_edits: bool
 ) -> tuple[dict[int, Document], dict[int, str | CouchError]]:
     """Check a prefix of `batch`.  Return its documents to write, and the results of its others."""
-    if not new_edits and _is_import(call):
+    if not new_edits and call.is_import:
         return batch, {}
     verdicts = [m.Verdict()] * len(batch)
     if call.database.rules.validates:
@@ -265,7 +263,7 @@ async def _attempt(
     if any(id.startswith(DESIGN) for id in ids):
         changes.append(database_key(database.name))
     # An import brings the databases of its users too, and keeps them closed until they are whole.
-    provides_databases = database.name == USERS and not _is_import(call)
+    provides_databases = database.name == USERS and not call.is_import
     if provides_databases and (policy := await user_databases.current_policy(call.hub)):
         write = m.WriteAccounts(call.db, new_edits, write.documents, policy)
         changes += user_databases.rule_keys(policy, ids)

@@ -5,17 +5,18 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from comitia.engine.couchdb.design_check import JAVASCRIPT
+from comitia.engine.couchdb.function_log import Origin
 from comitia.engine.couchdb.sandbox import Sandboxes, Task, has_javascript, runtime_version
 from comitia.engine.couchdb.tables import Tables
 from comitia.engine.couchdb.views import view
 from comitia.engine.couchdb.views.mango_map import map_documents
 from comitia.engine.couchdb.views.positions import raw_sort_key
-from comitia.engine.couchdb.views.reducers import BUILT_IN, JavaScriptReducer
+from comitia.engine.couchdb.views.reducers import BUILT_IN, JavaScriptReducer, Sum
 from comitia.wire.couchdb import collation
 from comitia.wire.couchdb.errors import CouchError, not_found, not_implemented
 from comitia.wire.couchdb.json_text import to_json
@@ -23,6 +24,8 @@ from comitia.wire.couchdb.mango_indexes import MANGO, indexes_of
 
 CACHE_BYTES: Final = 4 << 20
 CACHE_ENTRY_BYTES: Final = 1000
+
+IndexKey: TypeAlias = tuple[int, str]
 
 
 def _as_object(value: Any) -> dict[str, Any]:
@@ -32,15 +35,15 @@ def _as_object(value: Any) -> dict[str, Any]:
 class Definition:
     """The views of a design document, which may have any shape if an earlier version stored it."""
 
-    def __init__(self, db: int, epoch: str, id: str, body: bytes) -> None:
+    def __init__(self, origin: Origin, epoch: str, body: bytes) -> None:
         design = msgspec.json.decode(body)
         views, options = _as_object(design.get("views")), _as_object(design.get("options"))
-        self.db, self.epoch, self.id = db, epoch, id
+        self.origin, self.db, self.id = origin, origin.db, origin.design
         self.language = str(design.get("language", JAVASCRIPT)).lower()
         self.names = sorted(
             name for name in views.keys() - {"lib"} if "map" in _as_object(views[name])
         )
-        self.mango_indexes = indexes_of(id, design)
+        self.mango_indexes = indexes_of(self.id, design)
         if self.language == MANGO:
             self.names = list(self.mango_indexes)
         self.include_design = options.get("include_design") is True
@@ -55,6 +58,11 @@ class Definition:
         inputs = to_json([epoch, self.language, sorted(views.items()), options, versions])
         self.signature = hashlib.sha256(inputs).hexdigest()[:32]
         """Design documents of one database share their index if they agree in this."""
+
+    @property
+    def key(self) -> IndexKey:
+        """The database and the signature."""
+        return self.db, self.signature
 
     @property
     def is_supported(self) -> bool:
@@ -78,7 +86,7 @@ class Definition:
         Slow maps stop after the first documents.  Raises CouchError if the maps cannot run at all.
         """
         if self.language == JAVASCRIPT:
-            task = Task("map", self.source, texts, self.db, self.names, may_end_early=True)
+            task = Task("map", self.source, texts, self.origin, self.names, may_end_early=True)
             return sandboxes.run_each(task)
         if self.language == MANGO:
             return map_documents(list(self.mango_indexes.values()), sandboxes, texts)
@@ -89,10 +97,12 @@ class Definition:
         source = self._views[name].get("reduce")
         if not (source and isinstance(source, str)):
             return None
+        if source.startswith("_sum"):
+            return Sum(sandboxes, self.origin, name)
         for built_in, reducer in BUILT_IN.items():
             if source.startswith(built_in):
                 return reducer
-        return JavaScriptReducer(sandboxes, self.db, self.source, name)
+        return JavaScriptReducer(sandboxes, self.origin, self.source, name)
 
 
 class Definitions:
@@ -112,7 +122,7 @@ class Definitions:
         if (definition := self._cached.get(key)) is None:
             content = tables.content(entry, entry.winner)
             assert content is not None
-            definition = Definition(tables.db, tables.epoch, id, content.body)
+            definition = Definition(tables.origin(id), tables.epoch, content.body)
             with self._lock:
                 if self._bytes > CACHE_BYTES:
                     self._cached, self._bytes = {}, 0

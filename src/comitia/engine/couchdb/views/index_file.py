@@ -1,6 +1,7 @@
 """The file with all indexes of a member.  Its damage costs a rebuild, and never stops the engine.
 
-It lies beside the file of the documents, so a snapshot that replaces those removes it too.
+It outlasts a snapshot, which only continues the history that the indexes have followed.  Another
+history has another epoch, and so other signatures (docs/adr/0015).
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ from typing import Any, Final
 import apsw
 
 from comitia.engine.checksummed_database import ChecksummedDatabase
+from comitia.engine.couchdb.machine import INDEX_FILE
 from comitia.engine.database import DAMAGE
 from comitia.engine.directory import SUFFIX
 from comitia.machines.file_owner import FileDamaged
 from comitia.system.logging import Logger
 from comitia.wire.couchdb.errors import unavailable
 
-NAME: Final = "indexes"
 FORMAT: Final = 1
 """A member rebuilds a file of any other format."""
 WRITER_CACHE_KIB: Final = 8192
@@ -79,7 +80,7 @@ class IndexFile:
     """Lends transactions to any number of readers, and to one writer at a time."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory, self._path = directory, directory / f"{NAME}{SUFFIX}"
+        self.directory, self._path = directory, directory / f"{INDEX_FILE}{SUFFIX}"
         self._database: ChecksummedDatabase | None = None
         self.is_damaged = False
         self._readers = 0
@@ -160,9 +161,9 @@ class IndexFile:
 
     def _open(self) -> ChecksummedDatabase:
         try:
-            database = ChecksummedDatabase(self.directory, NAME, {})
+            database = ChecksummedDatabase(self.directory, INDEX_FILE, {})
         except (TypeError, ValueError) as error:  # no checksum covers the page with the position
-            raise FileDamaged(f"the position in {NAME}{SUFFIX} is unreadable") from error
+            raise FileDamaged(f"the position in {INDEX_FILE}{SUFFIX} is unreadable") from error
         try:
             writer = database.writer
             writer.pragma("cache_size", -WRITER_CACHE_KIB)
@@ -181,7 +182,7 @@ class IndexFile:
         with self._reader_left:
             self._reader_left.wait_for(lambda: not self._readers)
             self.close()
-        for path in sorted(self.directory.glob(f"{NAME}{SUFFIX}*")):
+        for path in sorted(self.directory.glob(f"{INDEX_FILE}{SUFFIX}*")):
             path.unlink()
         self.is_damaged = False
 

@@ -11,15 +11,16 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from comitia.engine.couchdb import messages as m
 from comitia.engine.couchdb.sandbox import Sandboxes
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import LAST_CHARACTER
 from comitia.engine.couchdb.views import store
-from comitia.engine.couchdb.views.definition import Definition, Definitions
+from comitia.engine.couchdb.views.definition import Definition, Definitions, IndexKey
 from comitia.engine.couchdb.views.index_file import IndexFile, IndexFileUnusable, Transaction
 from comitia.engine.couchdb.views.spool import Spool
 from comitia.engine.couchdb.views.updater import FIRST_BATCH_CHANGES, RETRY_S, Updater, has_space
@@ -30,25 +31,32 @@ from comitia.wire.couchdb.errors import CouchError, unavailable
 T = TypeVar("T")
 
 PROCESSES: Final = 2
+REPORTED_INDEXES: Final = 100
 
 
 class Indexer:
     """The indexes of one member.  Any thread may use it; the methods raise CouchError."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, like: Sandboxes) -> None:
+        """The indexer's sandboxes share the limits and the log of `like`."""
         self.definitions = Definitions()
-        self.sandboxes = Sandboxes(PROCESSES)
+        self.sandboxes = Sandboxes(PROCESSES, like)
         """For the reductions of queries, which must delay neither validation nor updates."""
-        self._update_sandboxes = Sandboxes(1)
-        self.updaters: dict[tuple[int, str], Updater] = {}
+        self._update_sandboxes = Sandboxes(1, like, indexes=True)
+        self.updaters: dict[IndexKey, Updater] = {}
         """The unfinished work, by database and signature."""
         self._file = IndexFile(directory)
         self._writing = threading.RLock()
         # The queue has each database at most once, so it needs no other bound.
         self._queue: OrderedDict[int, None] = OrderedDict()
         self._postponed: set[int] = set()
-        self._requested: set[tuple[int, str]] = set()
-        self._has_queued_all = False
+        self._requested: set[IndexKey] = set()
+        self._missing: dict[IndexKey, bool] | None = None
+        """The indexes that this member must rebuild, each with whether it does so unasked.
+
+        Those of later design documents are not among them, since all members begin these together.
+        None until `_survey` has run: any index may be missing then.
+        """
 
     def close(self) -> None:
         """Close the file, and end the sandboxes."""
@@ -72,12 +80,15 @@ class Indexer:
         Raises the error of `UpdateIndex.as_error` if the index needs more than a short step.
         """
         ordinal, seq = definition.ordinal(name), db_seq if min_seq is None else min_seq
+        if (missing := self._missing) is None or definition.key in missing:
+            seq = max(seq, 1)  # clients may have seen all rows, so even a stale query needs them
         update = m.UpdateIndex(definition.db, definition.id, seq)
         try:
             for may_update in (True, False):
                 with self._file.read() as transaction:
                     index = self._find(reader, transaction, definition, db_seq)
-                    if index is not None and index.complete_seq >= seq:
+                    needed = seq if self._missing is missing else max(seq, 1)  # a new file
+                    if index is not None and index.complete_seq >= needed:
                         number = index.view_number(ordinal)
                         yield View(transaction, number, index.complete_seq, reader.reserve)
                         return
@@ -108,12 +119,27 @@ class Indexer:
 
     def state(self, definition: Definition) -> store.Index | None:
         """Return the state of an index, if it exists."""
-        find = partial(store.find, db=definition.db, signature=definition.signature)
+        return self._read(partial(store.find, db=definition.db, signature=definition.signature))
+
+    def omissions(self, definition: Definition) -> dict[str, dict[str, Any]]:
+        """Describe, for each view, the documents that it lacks because its map has thrown."""
+
+        def describe(transaction: Transaction) -> dict[str, dict[str, Any]]:
+            index, found = store.find(transaction, *definition.key), {}
+            for ordinal, name in enumerate(definition.names):
+                if index and (omitted := store.omissions(transaction, index, ordinal))[0]:
+                    found[name] = dict(zip(("count", "id", "exception"), omitted, strict=True))
+            return found
+
+        return self._read(describe) or {}
+
+    def _read(self, query: Callable[[Transaction], T]) -> T | None:
+        """Return the result of `query`, or None if this member has no file."""
         try:
             with self._file.read() as transaction:
-                return find(transaction)
+                return query(transaction)
         except IndexFileUnusable:
-            return self._write(find) if self._file.exists() else None
+            return self._write(query) if self._file.exists() else None
 
     def lacks_space(self, definition: Definition, seq: int) -> bool:
         """Return whether a full disk keeps an index from reflecting the changes up to `seq`."""
@@ -138,13 +164,16 @@ class Indexer:
 
     def _step(self, reader: SnapshotReader, definition: Definition, seq: int | None) -> store.Index:
         """Work on an index, unless it reflects `seq`; None asks for all work that is left."""
-        db, signature = key = definition.db, definition.signature
+        db, signature = key = definition.key
 
         def advance(transaction: Transaction) -> tuple[store.Index, Updater | None]:
             with reader.tables(db) as tables:
                 db_seq = tables.seq
             index = self._find(reader, transaction, definition, db_seq)
-            index = index or store.create(transaction, db, signature, len(definition.names))
+            if index is None:
+                if self._missing is not None and store.find(transaction, db, signature):
+                    self._missing = self._missing | {key: True}  # it was ahead of its database
+                index = store.create(transaction, db, signature, len(definition.names))
             if seq is not None and index.complete_seq >= seq:
                 return index, None
             new = Updater(definition, self._update_sandboxes, self._file.directory, index.seq)
@@ -163,6 +192,8 @@ class Indexer:
             except BaseException:  # the updater is ahead of the file, which has rolled back
                 self.updaters.pop(key, None)
                 raise
+            if index.complete_seq and self._missing:
+                self._missing.pop(key, None)
             if updater is not None and updater.failure is not None:
                 raise CouchError(*updater.failure.error.args)
             if key in self.updaters:  # the background goes on if the client does not wait
@@ -174,7 +205,7 @@ class Indexer:
         with self._writing:
             for _ in range(2):
                 if self._file.is_damaged:
-                    self._has_queued_all = False
+                    self._missing = None
                     self.updaters.clear()
                 try:
                     with self._file.write() as transaction:
@@ -192,33 +223,55 @@ class Indexer:
 
     def update_later(self, definition: Definition) -> None:
         """Queue an index, even if its design document turns `autoupdate` off."""
-        self._requested.add((definition.db, definition.signature))
+        self._requested.add(definition.key)
         self.note_changes([definition.db])
 
-    def maintain(self, reader: SnapshotReader) -> float | None:
-        """Take a step in the background; return the seconds until the next, if one is needed."""
-        if not self._has_queued_all:
-            self._queue_all(reader)
+    def maintain(self, reader: SnapshotReader) -> m.IndexProgress:
+        """Take a step in the background."""
+        delay_s = self._survey(reader) if self._missing is None else self._work(reader)
+        with self._writing:
+            missing = self._missing or {}
+            failing = {key for key, updater in self.updaters.items() if updater.failure}
+            rebuilding = (key[1] for key in missing if missing[key] and key not in failing)
+            unfinished = None
+            if self._missing is not None and len(missing) + len(self.updaters) <= REPORTED_INDEXES:
+                unfinished = [signature for _, signature in (*missing, *self.updaters)]
+            return m.IndexProgress(delay_s, [*islice(rebuilding, REPORTED_INDEXES)], unfinished)
+
+    def _work(self, reader: SnapshotReader) -> float | None:
+        """Advance the indexes of one database; return the seconds until the next step, if any."""
         if self._queue:
             db, _ = self._queue.popitem(last=False)
             try:
                 self._maintain_database(reader, db)
             except CouchError:  # this member lacks space or memory
                 self._postponed.add(db)
-        if self._sweep() or self._queue or not self._has_queued_all:
+        if self._sweep() or self._queue or self._missing is None:
             return 0
         postponed, self._postponed = self._postponed, set()
         self.note_changes(sorted(postponed))
         return RETRY_S if postponed else None
 
-    def _queue_all(self, reader: SnapshotReader) -> None:
-        if self._file.exists():
-            self.note_changes(self._write(store.databases))
-        designs = "SELECT 1 FROM docs WHERE db = dbs.db AND id BETWEEN ? AND ?"
-        with reader.transaction() as sql:
-            query = f"SELECT db FROM dbs WHERE EXISTS ({designs}) ORDER BY db"
-            self.note_changes(db for (db,) in sql(query, (DESIGN, DESIGN + LAST_CHARACTER)))
-        self._has_queued_all = True
+    def _survey(self, reader: SnapshotReader) -> float:
+        """Find the indexes that are missing, and queue all databases that have or need one."""
+        with self._writing:
+            complete = {}
+            if self._file.exists():
+                self.note_changes(self._write(store.databases))
+                complete = self._write(store.complete_indexes)
+            designs = "SELECT 1 FROM docs WHERE db = dbs.db AND id BETWEEN ? AND ?"
+            with reader.transaction() as sql:
+                query = f"SELECT db, seq FROM dbs WHERE EXISTS ({designs}) ORDER BY db"
+                seqs = dict(sql(query, (DESIGN, DESIGN + LAST_CHARACTER)))
+            missing: dict[IndexKey, bool] = {}
+            for db, seq in seqs.items():
+                for each in self._used_definitions(reader, db):
+                    if not 0 < complete.get(each.key, 0) <= seq:
+                        is_automatic = each.autoupdate and each.is_supported
+                        missing[each.key] = missing.get(each.key) or is_automatic
+            self.note_changes(seqs)
+            self._missing = missing
+        return 0
 
     def _maintain_database(self, reader: SnapshotReader, db: int) -> None:
         """Discard the unused indexes of a database, and take a step for each of the others."""
@@ -226,12 +279,14 @@ class Indexer:
             used = self._used_definitions(reader, db)
             if self._file.exists():
                 self._write(partial(store.discard_unused, db=db, used={*used.values()}))
-            for key in [*self.updaters, *self._requested]:
+            missing = self._missing or {}
+            for key in [*self.updaters, *self._requested, *missing]:
                 if key[0] == db and key[1] not in used.values():
+                    missing.pop(key, None)
                     self.updaters.pop(key, None)
                     self._requested.discard(key)
         for definition in used:
-            key = db, definition.signature
+            key = definition.key
             is_wanted = definition.autoupdate or key in self._requested or key in self.updaters
             if not is_wanted:  # a request that arrives just now must remain for the next step
                 continue

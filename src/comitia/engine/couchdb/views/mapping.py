@@ -15,7 +15,7 @@ from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Entry, Tables
 from comitia.engine.couchdb.views.definition import Definition
 from comitia.engine.couchdb.views.positions import position, raw_sort_key
-from comitia.engine.couchdb.views.store import Batch, Index
+from comitia.engine.couchdb.views.store import Batch, Index, Omission
 from comitia.wire.couchdb.documents import DESIGN
 from comitia.wire.couchdb.errors import CouchError
 from comitia.wire.couchdb.json_text import join_objects, to_json
@@ -23,7 +23,8 @@ from comitia.wire.couchdb.json_text import join_objects, to_json
 BATCH_BYTES: Final = 2 << 20
 """A batch ends once its documents, or its rows, have this size."""
 BATCH_ROWS: Final = 20_000
-MAX_DOCUMENT_ROWS: Final = 100_000
+MAX_DOCUMENT_ROWS: Final = 0xFF0000
+"""A position has three bytes for the number of a row, and precedes `LAST`."""
 UNCOUNTED_BYTES: Final = 10_000
 """A document that emits at most this much reserves no memory for parsing its rows."""
 
@@ -35,7 +36,7 @@ FROM docs CROSS JOIN revs USING (db, doc, gen, hash)
 WHERE docs.db = ?1"""
 """Each document with its winner's body, and whether it has attachments or other leaves."""
 
-_decode_emitted = msgspec.json.Decoder(list[list[tuple[msgspec.Raw, msgspec.Raw]]]).decode
+_decode_emitted = msgspec.json.Decoder(list[list[tuple[msgspec.Raw, msgspec.Raw]] | str]).decode
 
 
 class Change(NamedTuple):
@@ -148,8 +149,11 @@ class BatchBuilder:
         pairs_by_view = _decode_emitted(emitted)
         if sum(map(len, pairs_by_view)) > MAX_DOCUMENT_ROWS:
             raise CouchError(500, "too_large", f"it emits more than {MAX_DOCUMENT_ROWS:,} rows")
-        rows, size = [], 0
+        rows, omissions, size = [], [], 0
         for (view, sort_key), pairs in zip(self._views, pairs_by_view, strict=True):
+            if isinstance(pairs, str):
+                omissions.append(Omission(view, change.doc, change.id, pairs))
+                continue
             keyed = [(sort_key(msgspec.json.decode(key)), key, value) for key, value in pairs]
             if len(keyed) > 1 and len({row[0] for row in keyed}) < len(keyed):
                 # CouchDB orders the values that one document emits under one key.
@@ -160,4 +164,5 @@ class BatchBuilder:
                 if (size := size + len(at) + len(key) + len(value)) > BATCH_BYTES:
                     self._reader.reserve(COPIES * size)
         self.batch.rows += rows
+        self.batch.omissions += omissions
         self.batch.size += size

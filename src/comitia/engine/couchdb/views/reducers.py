@@ -10,6 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
+from comitia.engine.couchdb.function_limits import REDUCE_LIMIT
+from comitia.engine.couchdb.function_log import Notes, Origin
 from comitia.engine.couchdb.sandbox import Sandboxes, Task
 from comitia.engine.couchdb.views.positions import sort_key_at
 from comitia.engine.couchdb.views.view import Reducer, Row
@@ -23,6 +25,8 @@ SMALL_REDUCTION_BYTES: Final = 4096
 _NUMBERS: Final = frozenset((int, float))
 _STATISTICS: Final = "sum", "count", "min", "max", "sumsqr"
 _SUM_ERROR: Final = "builtin_reduce_error"
+_OVERFLOW: Final = "Reduce output must shrink more rapidly"
+_SUM_OVERFLOW: Final = to_json({"error": _SUM_ERROR, "reason": _OVERFLOW}).removesuffix(b'"}')
 
 
 def _decode_all(texts: list[bytes]) -> list[Any]:
@@ -142,17 +146,57 @@ class DistinctKeys(Reducer):
 
 BUILT_IN: Final[dict[str, Reducer]] = {
     "_count": Count(),
-    "_sum": ValueReducer(_sum),
     "_stats": ValueReducer(_stats),
     "_approx_count_distinct": DistinctKeys(),
 }
 
 
-class JavaScriptReducer(Reducer):
-    """The reduce function of one view of a design document."""
+class LimitedReducer(Reducer):
+    """The reduce function of one view, whose results could grow with their input."""
 
-    def __init__(self, sandboxes: Sandboxes, db: int, design: bytes, view: str) -> None:
-        self._sandboxes, self._db, self._design, self._view = sandboxes, db, design, view
+    def __init__(self, sandboxes: Sandboxes, origin: Origin, view: str) -> None:
+        self._sandboxes, self._origin, self._path = sandboxes, origin, ["views", view, "reduce"]
+
+    def _overflow(self, values: list[bytes], input_bytes: int, result: bytes) -> str | None:
+        """Return why `reduce_limit` refuses `result`, or None."""
+        mode = self._sandboxes.limits.reduce_limit
+        if len(result) <= SMALL_REDUCTION_BYTES or mode == "false":
+            return None
+        # A block may have only a row or two, which no function could halve.
+        if len(result) <= max(input_bytes // 2, 2 * max(map(len, values))):
+            return None
+        reason = (
+            f"{_OVERFLOW}: {self._path[1]} has made {len(result):,} bytes of {input_bytes:,}; "
+            f"see {REDUCE_LIMIT}"
+        )
+        kind: Final = "warnings" if mode == "log" else "exceptions"
+        self._sandboxes.log.add(self._origin, Notes(".".join(self._path), kind, 1, [("", reason)]))
+        return None if mode == "log" else reason
+
+
+class Sum(LimitedReducer):
+    """`_sum`.  As in CouchDB, an overflow takes the place of the sum."""
+
+    _unlimited = ValueReducer(_sum)
+
+    def reduce(self, groups: list[list[Row]]) -> list[bytes]:
+        return [self.rereduce([row.value for row in rows]) for rows in groups]
+
+    def rereduce(self, reductions: list[bytes]) -> bytes:
+        total = self._unlimited.rereduce(reductions)
+        reason = self._overflow(reductions, sum(map(len, reductions)), total)
+        return total if reason is None else to_json({"error": _SUM_ERROR, "reason": reason})
+
+    def may_cache(self, reduction: bytes) -> bool:
+        return not reduction.startswith(_SUM_OVERFLOW)  # the setting may change
+
+
+class JavaScriptReducer(LimitedReducer):
+    """A reduce function in a design document."""
+
+    def __init__(self, sandboxes: Sandboxes, origin: Origin, design: bytes, view: str) -> None:
+        super().__init__(sandboxes, origin, view)
+        self._design = design
 
     def reduce(self, groups: list[list[Row]]) -> list[bytes]:
         arguments = []
@@ -168,18 +212,11 @@ class JavaScriptReducer(Reducer):
     def _call(self, arguments: list[tuple[bytes, list[bytes]]], rereduce: bool) -> list[bytes]:
         flag = to_json(rereduce)
         calls = [b"[%b,[%b],%b]" % (keys, b",".join(values), flag) for keys, values in arguments]
-        path = ["views", self._view, "reduce"]
         results: list[bytes] = []
         while rest := calls[len(results) :]:  # other queries get their turns in between
-            task = Task("reduce", self._design, rest, self._db, path, may_end_early=True)
+            task = Task("reduce", self._design, rest, self._origin, self._path, may_end_early=True)
             results += self._sandboxes.run(task)
         for (_, values), call, result in zip(arguments, calls, results, strict=True):
-            # A block may have only a row or two, which no function could halve.
-            largest = max(map(len, values))
-            if len(result) > max(SMALL_REDUCTION_BYTES, len(call) // 2, 2 * largest):
-                reason = (
-                    f"the reduce function of {self._view} must shrink its input, "
-                    f"but has made {len(result):,} bytes of {len(call):,}"
-                )
+            if reason := self._overflow(values, len(call), result):
                 raise CouchError(500, "reduce_overflow_error", reason)
         return results

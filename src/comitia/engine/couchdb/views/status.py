@@ -18,7 +18,7 @@ def index_info(reader: SnapshotReader, indexer: Indexer, read: m.GetIndexInfo) -
     index = indexer.state(definition)
     seq, size = (index.seq, index.bytes) if index else (0, 0)
     pending = max(tables.seq - seq, 0) if definition.names else 0
-    updater = indexer.updaters.get((read.db, definition.signature))
+    updater = indexer.updaters.get(definition.key)
     view_index = {
         "signature": definition.signature,
         "language": definition.language,
@@ -30,6 +30,8 @@ def index_info(reader: SnapshotReader, indexer: Indexer, read: m.GetIndexInfo) -
         "updater_running": updater is not None and updater.failure is None,
         "compact_running": False,
         "waiting_commit": False,
+        "omitted": indexer.omissions(definition),
+        "functions": reader.sandboxes.log.counts(read.db, read.design),
     }
     return {"name": read.design.removeprefix(DESIGN), "view_index": view_index}
 

@@ -12,6 +12,8 @@ from comitia.engine.couchdb.views.view import LEVELS, Block, levels_beginning_at
 
 MAX_VIEWS: Final = 1 << 20
 """More than the JSON of one design document can hold."""
+OMISSIONS: Final = MAX_VIEWS - 1
+"""The ordinal of a view without blocks, which has a row for each `Omission` of the others."""
 SWEEP_ROWS: Final = 5000
 
 
@@ -32,6 +34,15 @@ class Index(NamedTuple):
         return self.id * MAX_VIEWS + ordinal
 
 
+class Omission(NamedTuple):
+    """A document that a view lacks, because the map has thrown `exception`."""
+
+    view: int
+    doc: int
+    id: str
+    exception: str
+
+
 @dataclass(slots=True)
 class Batch:
     """The effect of some changes on an index."""
@@ -46,6 +57,7 @@ class Batch:
     """New rows of the table `rows`."""
     size: int = 0
     """The bytes of their positions, keys and values."""
+    omissions: list[Omission] = field(default_factory=list)
 
 
 def find(transaction: Transaction, db: int, signature: str) -> Index | None:
@@ -73,6 +85,7 @@ def apply(transaction: Transaction, index: Index, views: int, batch: Batch) -> I
         "RETURNING view, position, length(position) + length(key) + length(value)",
         ((index.view_number(ordinal), doc) for ordinal in range(views) for doc in batch.replaced),
     )
+    _replace_omissions(transaction, index, batch)
     batch.rows.sort()
     transaction.execute_many("INSERT INTO rows VALUES (?, ?, ?, ?, ?, ?)", batch.rows)
     old, new = [row[:2] for row in removed], [row[:2] for row in batch.rows]
@@ -87,6 +100,27 @@ def apply(transaction: Transaction, index: Index, views: int, batch: Batch) -> I
     update = "UPDATE indexes SET seq = ?2, complete_seq = ?3, bytes = ?4 WHERE id = ?1"
     transaction.execute(update, *index)
     return index
+
+
+def _replace_omissions(transaction: Transaction, index: Index, batch: Batch) -> None:
+    number = index.view_number(OMISSIONS)
+    if batch.replaced and transaction.execute("SELECT 1 FROM rows WHERE view = ? LIMIT 1", number):
+        delete = "DELETE FROM rows INDEXED BY rows_by_document WHERE view = ? AND doc = ?"
+        transaction.execute_many(delete, ((number, doc) for doc in batch.replaced))
+    for view, doc, id, exception in batch.omissions:
+        row = number, view.to_bytes(8) + id.encode(), doc, id, exception
+        transaction.execute("INSERT INTO rows VALUES (?, ?, ?, ?, NULL, ?)", *row)
+
+
+def omissions(transaction: Transaction, index: Index, ordinal: int) -> tuple[int, str, str]:
+    """Return how many documents a view lacks, and the id and the exception of the first."""
+    view = index.view_number(ordinal)
+    [(count, _, id, exception)] = transaction.execute(
+        "SELECT count(*), min(position), id, value FROM rows "
+        "WHERE view = ? AND position >= ? AND position < ?",
+        *(index.view_number(OMISSIONS), view.to_bytes(8), (view + 1).to_bytes(8)),
+    )
+    return count, id, exception
 
 
 # -- blocks --
@@ -140,6 +174,12 @@ def _view_numbers(index_id: int) -> tuple[int, int]:
 def databases(transaction: Transaction) -> list[int]:
     """Return the databases that have an index."""
     return [db for (db,) in transaction.execute("SELECT DISTINCT db FROM indexes WHERE db NOTNULL")]
+
+
+def complete_indexes(transaction: Transaction) -> dict[tuple[int, str], int]:
+    """Return `Index.seq` of the indexes that have been complete, by database and signature."""
+    query = "SELECT db, signature, seq FROM indexes WHERE db NOTNULL AND complete_seq"
+    return {(db, signature): seq for db, signature, seq in transaction.execute(query)}
 
 
 def discard_unused(transaction: Transaction, db: int, used: Container[str]) -> None:

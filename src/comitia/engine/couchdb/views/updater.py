@@ -34,8 +34,9 @@ STEP_S: Final = 0.2
 FIRST_BATCH_CHANGES: Final = 32
 MIN_BATCH_CHANGES: Final = 8
 MAX_BATCH_CHANGES: Final = 4000
-RETRY_S: Final = 30
-"""A function that has exceeded a limit is not tried again for this long."""
+RETRY_S, RETRY_FACTOR = 30, 10
+"""A function that has exceeded a limit is not tried again for this long, nor for this many times as
+long as it has delayed the other indexes, unless the limit changes."""
 FREE_TO_BUILD, FREE_TO_UPDATE = 1.25, 0.75
 """The free space that indexing needs, in units of the reserve below which writes are refused.  So a
 new index stops before writes do, and a complete one follows the deletions that free a full disk."""
@@ -60,6 +61,7 @@ class Updater:
     failure: Failure | None = None
     """The change at which the last step has stopped."""
     _retry_s: float = 0.0
+    _tried_timeout_s: float = 0.0
     _batch_changes: int | None = None
     _slow_reductions: set[str] = field(default_factory=set)
     _former_end: int | None = None
@@ -83,15 +85,18 @@ class Updater:
         with reader.tables(definition.db) as tables:
             changes = self._next_changes(tables, index)
         is_known_to_fail = self.failure and changes and self.failure.seq == changes[0].seq
-        if is_known_to_fail and start_s < self._retry_s:
+        timeout_s = self.sandboxes.limits.timeout_s
+        if is_known_to_fail and start_s < self._retry_s and timeout_s == self._tried_timeout_s:
             return index
         start_s = time.monotonic()  # finding moved documents takes as long for any batch
         builder = BatchBuilder(reader, definition, index)
         self.failure = builder.map(self.sandboxes, changes)
         self._advance(builder, tables.seq)
         index = store.apply(transaction, index, len(definition.names), builder.batch)
-        self.updated_s, self._retry_s = time.time(), time.monotonic() + RETRY_S
-        self._resize_batches(len(builder.added), len(changes), time.monotonic() - start_s)
+        self.updated_s, elapsed_s = time.time(), time.monotonic() - start_s
+        self._retry_s = start_s + max(RETRY_S, RETRY_FACTOR * elapsed_s)
+        self._tried_timeout_s = timeout_s
+        self._resize_batches(len(builder.added), len(changes), elapsed_s)
         return index
 
     def _next_changes(self, tables: Tables, index: store.Index) -> list[Change]:
@@ -143,10 +148,11 @@ class Updater:
         if reducer is None or name in self._slow_reductions:
             return None
         try:
-            return view.reduce_block(reducer, block)
+            reduction = view.reduce_block(reducer, block)
         except CouchError as error:
             if error.status == 503:
                 raise
             if error.error == "timeout":
                 self._slow_reductions.add(name)
             return None
+        return reduction if reducer.may_cache(reduction) else None

@@ -57,6 +57,10 @@ class Reducer(Protocol):
     def rereduce(self, reductions: list[bytes]) -> bytes:
         """Combine the reductions of adjacent ranges."""
 
+    def may_cache(self, reduction: bytes) -> bool:
+        """Return whether the rows alone determine `reduction`."""
+        return True
+
     def finalize(self, reduction: bytes) -> bytes:
         """Return the value that a client sees."""
         return reduction
