@@ -13,10 +13,12 @@ from urllib.parse import quote
 import pytest
 from click.testing import CliRunner
 from couch_cluster import CONFIG, PASSWORD, Client, couch_cluster, real_couchdb
+from couch_views import LIKE_SPIDERMONKEY
+from timeouts import wait
 
 from comitia.cli import main
 from comitia.clients.admin import credentials
-from comitia.ops.migrate.couchdb import database, server
+from comitia.ops.migrate.couchdb import database, server, views
 from comitia.ops.migrate.couchdb.server import Server
 from comitia.system.logging import Logger
 
@@ -33,7 +35,10 @@ def servers(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     with couch_cluster(directory("target")) as target:
         if request.param == "couchdb":
             with real_couchdb(directory("source")) as (source,):
+                # conda-forge's build cannot read some of the index nodes that it has compressed.
+                source.ok("PUT", f"{CONFIG}/couchdb/file_compression", "none")
                 source.ok("PUT", "/_users")
+                wait(lambda: source("GET", "/_users/_design/_auth").status == 200, "its rules")
                 yield [source, target.client()]
         else:
             with couch_cluster(directory("source")) as cluster:
@@ -158,6 +163,39 @@ def test_a_rule_that_is_not_understood_keeps_the_database_closed(move: Move) -> 
     move.old.ok("DELETE", "/_design/rules?rev=1-a")
     move.old.ok("PUT", "/_security", {"cloudant": {"nobody": []}})
     move.fails_closed("shop/eu+/_security")
+
+
+def test_equal_views_pass_in_pages(move: Move, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(views, "PAGE_ROWS", 2)
+    for id in "abc":
+        move.old.put(id, n=0.1)
+    emits = "".join(f"emit({n}, {each});" for n, each in enumerate(LIKE_SPIDERMONKEY))
+    repeats = "function (doc) { for (var n = 1; n < 6; n++) emit(['é', n > 1], n * (doc.n || 1)) }"
+    functions = {
+        "like/+": {"map": f"function (doc) {{ if (doc._id == 'a') {{ {emits} }} }}"},
+        "sum": {"map": repeats, "reduce": "_sum"},
+    }
+    move.old.put("_design/a%2Fb", views=functions)
+    move.old.ok("POST", "/_index", {"index": {"fields": ["n"]}})
+    report = move.succeeds("import")
+    assert (report["views"], report["warnings"]) == (3, {}), str(report)
+    assert move.succeeds("compare")["views"] == 3
+
+
+def test_a_view_that_differs_fails_the_import_with_its_first_differing_row(
+    move: Move, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(views, "PAGE_ROWS", 2)
+    for id in "abc":
+        move.old.put(id)
+    for _ in range(20):  # the copy has fewer changes, and so other sequences
+        move.old.put("d", **move.old.get("/d"))
+    view = {"map": "function (doc) { emit(doc._id, doc._id < 'd' || doc._local_seq) }"}
+    move.old.put("_design/d", views={"v": view}, options={"local_seq": True})
+    move.fails_closed('shop/eu+/_design/d/_view/v: row 4 is {"id": "d"')
+    assert "row 4" in move.run("compare").output
+    move.succeeds("import", "--skip-views")
+    move.succeeds("compare", "--skip-views")
 
 
 def test_a_write_during_the_import_fails_it(move: Move, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -48,7 +48,10 @@ def source_options(command: F) -> F:
     subtree = click.option(
         "--subtree", metavar="PATH", help="ZooKeeper: use only this node and all below it."
     )
-    return client_node_option(endpoints(digest_option(log_dir(subtree(command)))))
+    skip_views = click.option(
+        "--skip-views", is_flag=True, help="CouchDB: do not query and compare the views."
+    )
+    return client_node_option(endpoints(digest_option(log_dir(subtree(skip_views(command))))))
 
 
 def cluster_endpoints(nodes: tuple[str, ...], endpoints: Sequence[str]) -> ClusterEndpoints:
@@ -79,6 +82,7 @@ def migrate(
     output: str,
     copying: bool,
     replace: bool = False,
+    skip_views: bool = False,
 ) -> None:
     """Run `comitia import`, or `comitia compare` if `copying` is False."""
     from comitia.ops.migrate.detect import detect_source
@@ -87,7 +91,9 @@ def migrate(
         click.Path(exists=True).convert(source, None, None)
     digests = read_digests(digest_file)
     try:
-        found = detect_source(source, subtree=subtree, log_dir=log_dir, digests=digests)
+        found = detect_source(
+            source, subtree=subtree, log_dir=log_dir, digests=digests, skip_views=skip_views
+        )
         report = MigrationReport(
             found.unit, copying=copying, replacing=replace, replaceable=found.replaceable
         )

@@ -21,19 +21,23 @@ def detect_source(
     subtree: str | None = None,
     log_dir: Path | None = None,
     digests: Sequence[str] = (),
+    skip_views: bool = False,
 ) -> MigrationSource:
     """Return the source at `location`: a file, a directory, or the URL of a running server.
 
-    The options are for ZooKeeper: the `subtree` to import, its dataLogDir, and the `digests`
-    (USER:PASSWORD) that its ACLs require.  Raises MigrationError, OSError.
+    Most options are for ZooKeeper: the `subtree` to import, its dataLogDir, and the `digests`
+    (USER:PASSWORD) that its ACLs require.  `skip_views` is for CouchDB.  Raises MigrationError
+    and OSError.
     """
+    if skip_views and not location.startswith(SCHEMES):
+        raise InvalidLocation("--skip-views is for CouchDB")
     if location.startswith(SCHEME):
         hosts, root = parse_url(location, subtree)
         return ZooKeeperEnsembleSource(hosts, root, digests)
     if location.startswith(SCHEMES):
         if subtree or log_dir:
             raise InvalidLocation("--subtree and --log-dir are for ZooKeeper, not for CouchDB")
-        return CouchDbSource(location)
+        return CouchDbSource(location, skip_views)
     if "://" in location:
         raise InvalidLocation(
             f"{location}: only ZooKeeper ({SCHEME}HOST:PORT) and CouchDB (http://HOST:PORT) "

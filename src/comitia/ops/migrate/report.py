@@ -19,6 +19,7 @@ COUNT_LABELS: Final = {
     "ephemeral": "ephemeral nodes, which their owners create again",
     "transactions": "transactions that raised versions and sequence counters",
     "local_documents": "local documents",
+    "views": "equal views",
     "settings": "settings",
     "databases": "databases opened to their members",
     "leases": "leases",

@@ -11,6 +11,7 @@ from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from comitia.ops.migrate.couchdb.server import Refusal, Server, path_of
+from comitia.ops.migrate.couchdb.views import DesignPair
 from comitia.ops.migrate.report import MigrationReport, OnProgress
 from comitia.wire.couchdb.documents import DESIGN, LOCAL, USERS
 
@@ -105,7 +106,9 @@ class DatabasePair:
                 if refusal.status != 409:
                     self._leave_out(id, refusal.reason)
             lacking = [name for name in _LEFT_OUT if design.get(name)]
-            lacking += [name.strip(".") for name in _LOCALE_NAMES if name in json.dumps(design)]
+            # `compare_views` tries the views, but no request tries these functions.
+            untried = json.dumps({name: each for name, each in design.items() if name != "views"})
+            lacking += [name.strip(".") for name in _LOCALE_NAMES if name in untried]
             if design.get("language", "javascript").lower() not in ("javascript", "query"):
                 lacking.append(design["language"])
             if lacking:
@@ -131,6 +134,13 @@ class DatabasePair:
         counts = [server.get(self.path)["doc_count"] for server in (self._source, self._target)]
         if counts[0] != counts[1] and not problems:  # such as after a feed that has ended early
             differences.different[self.name] = f"{counts[1]:,} documents instead of {counts[0]:,}"
+
+    def compare_views(self) -> None:
+        """Record the first differing row of each view whose design document has arrived."""
+        servers = self._source, self._target
+        for design in self._listed("_design_docs"):
+            if self._label(design["_id"]) not in self._report.left_out:
+                DesignPair(self.name, design, servers, self._report, self._on_progress).compare()
 
     def only_in_target(self) -> Iterator[tuple[str, list[str]]]:
         """Yield the target's leaves that the source does not know, for each document."""

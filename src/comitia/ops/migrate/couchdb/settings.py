@@ -8,6 +8,7 @@ from typing import Final
 from comitia.ops.migrate.couchdb.server import Refusal, Server, path_of
 from comitia.ops.migrate.report import MigrationReport
 from comitia.wire.couchdb.documents import USERS
+from comitia.wire.couchdb.names import is_named_like_users
 
 CONFIG: Final = "/_node/_local/_config"
 REQUIRED_LOGIN: Final = "*httpd*/require_valid_user*"
@@ -16,6 +17,8 @@ BEFORE_DOCUMENTS: Final = (
     "*httpd/enable_cors",
     "cors*/*",
     "couchdb/max_document_size",
+    "couchdb/os_process_timeout",
+    "query_server_config/reduce_limit",
     "*httpd_auth/timeout",
     "*httpd_auth/same_site",
     "*httpd_auth/cookie_domain",
@@ -45,7 +48,7 @@ Sections = dict[str, dict[str, str]]
 def has_other_accounts(sections: Sections, name: str) -> bool:
     """Return whether CouchDB protects the database `name` like `_users`, which Comitia does not."""
     chosen = [values.get("authentication_db") for values in sections.values()]
-    return name != USERS and (name in chosen or name.endswith(f"/{USERS}"))
+    return name != USERS and (name in chosen or is_named_like_users(name))
 
 
 def warn_of_omissions(sections: Sections, report: MigrationReport) -> None:

@@ -34,15 +34,20 @@ NEEDS_LOGIN: Final = (
     "COUCHDB_USER and COUCHDB_PASSWORD"
 )
 STILL_CLOSED: Final = "the databases admit only administrators until an import succeeds"
+VIEWS_DIFFER: Final = (
+    "if the documents are equal, `_info` of the design document and the members' logs may tell "
+    "why a view differs; --skip-views accepts that"
+)
 
 
 class CouchDbSource(MigrationSource):
     """All databases of a CouchDB, or the one that its URL names."""
 
     unit = "documents"
+    replaceable = False  # `replace` deletes whole databases, and only those with further revisions
 
-    def __init__(self, url: str) -> None:
-        self._url = url
+    def __init__(self, url: str, skip_views: bool = False) -> None:
+        self._url, self._skip_views = url, skip_views
 
     def copy(
         self,
@@ -54,13 +59,15 @@ class CouchDbSource(MigrationSource):
     ) -> None:
         """Copy the databases with their rules; `replace` deletes those that have diverged."""
         with self._migration(cluster, report, on_progress) as migration:
-            migration.copy(replace)
+            migration.copy(replace, self._skip_views)
 
     def compare(
         self, cluster: ClusterEndpoints, report: MigrationReport, on_progress: OnProgress
     ) -> None:
-        """Compare the revisions, the local documents and `_security` of the source's databases."""
+        """Compare the views, revisions, local documents and `_security` of each database."""
         with self._migration(cluster, report, on_progress) as migration:
+            if not self._skip_views:
+                migration.compare_views()
             migration.compare_documents()
             migration.compare_security()
 
@@ -106,7 +113,7 @@ class Migration:
             if name == USERS or not name.startswith("_")
         ]
 
-    def copy(self, replace: bool) -> None:
+    def copy(self, replace: bool, skip_views: bool) -> None:
         """Copy everything, and open the databases if nothing is missing."""
         report, target, databases = self._report, self._target, self._databases()
         self._check_password()
@@ -122,6 +129,8 @@ class Migration:
         for database in databases:
             database.copy()
             database.check_designs()
+        if not skip_views:
+            self.compare_views()  # first, since the source must not change after the next step
         self.compare_documents()
         securities = {each.path: self._checked_security(each, sections) for each in databases}
         if report.failed or report.differences:
@@ -196,6 +205,14 @@ class Migration:
         with closing(self._source.anonymous()) as old, closing(self._target.anonymous()) as new:
             is_protected = old.get_unless(database.path, 302, 401, 403) is None
             return is_protected and new.get_unless("/", 401) is not None
+
+    def compare_views(self) -> None:
+        """Query every view on both servers, which also builds the cluster's indexes."""
+        for database in self._databases():
+            if database.has_target():
+                database.compare_views()
+        if self._report.differences.different:
+            self._report.source_errors.append(VIEWS_DIFFER)
 
     def compare_documents(self) -> None:
         """Compare the databases that the source has now."""
