@@ -15,6 +15,27 @@ def entries_of(cluster, id):
     return [host.links.book.entry(id) for host in cluster.hosts().values()]
 
 
+def test_an_id_under_which_two_nodes_run_is_not_added_until_one_has_stopped(simulated):
+    async def scenario(cluster):
+        new, twin = cluster.add_machine(), cluster.add_machine()
+        placed = cluster._placed_settings
+        cluster._placed_settings = lambda id: placed(id) | {"node": new if id == twin else id}
+        cluster.start(new)
+        cluster.start(twin)
+        await asyncio.sleep(0.3)
+        places = {new: str(cluster.peer_address(new))}
+        change = {"voters": cluster.ids, "learners": [new], "places": places}
+        with pytest.raises(OSError, match=f"two nodes say that they are n{new}"):
+            await cluster.admin(cluster.leader(), "/members", change)
+        cluster.kill(twin)
+        await asyncio.sleep(3)
+        await cluster.admin(cluster.leader(), "/members", change)
+        cluster.ids.append(new)
+        await cluster.wait_until_caught_up()
+
+    simulated(scenario, seeds=1)
+
+
 @every_log
 def test_a_voter_with_a_tombstone_completes_a_quorum_and_gets_its_entry_back(simulated, protocol):
     async def scenario(cluster):

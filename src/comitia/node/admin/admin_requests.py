@@ -190,6 +190,7 @@ class AdminOperations:
         try:
             await self._wait_until_connected(newcomers, before)
             await self._check_quorum(system, voters)
+            self._check_twins(newcomers)
             copies, old_voters = self._host.copies, self._host.view.voters
             endangered = copies.endangered_by_members(old_voters, voters, learners, system)
             _refuse_endangered(copies, endangered, without)
@@ -280,6 +281,14 @@ class AdminOperations:
                     f"n{other} is at {address}: name the address where the peers of n{id} reach "
                     "it; nothing was changed"
                 )
+
+    def _check_twins(self, newcomers: Collection[NodeId]) -> None:
+        """Raise OperationRefused if two nodes run under a new ID: members might admit either."""
+        for id in filter(self._host.links.has_twin, newcomers):
+            raise OperationRefused(
+                f"two nodes say that they are n{id}: stop one of them, and start it again with an "
+                "empty data directory and an ID of its own; nothing was changed"
+            )
 
     async def _wait_until_connected(
         self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, AddressEntry]

@@ -145,6 +145,7 @@ class PeerLinks:
         """Compares this member's settings with each peer's; clients have none."""
         self._owner = owner or LinkOwner()
         self._busy_report_s: dict[NodeId, float] = {}
+        self._twins_s: dict[NodeId, float] = {}
         """When each peer last said that its disk or its application was busy."""
         self.predecessors: dict[str, float] = {}
         """Warnings about running nodes of the cluster from which this one was restored, each with
@@ -491,7 +492,14 @@ class PeerLinks:
             if silent_s < ALIVE_S and (src < 0 or existing.disk == disk_of(hello) is not None):
                 # Stop here: otherwise the running process would be taken for the older of the two.
                 return duplicate_process_advice(src)
+            if silent_s < ALIVE_S:
+                self._twins_s[src] = asyncio.get_running_loop().time()
         return self._check_handshake(src, hello)
+
+    def has_twin(self, id: NodeId) -> bool:
+        """Return whether two running nodes with different disks have just claimed to be `id`."""
+        seen_s = self._twins_s.get(id)
+        return seen_s is not None and asyncio.get_running_loop().time() - seen_s < ALIVE_S
 
     def _check_handshake(self, src: NodeId, hello: Handshake, dialled: bool = False) -> str | None:
         """Check and record a peer's settings and report; return the reason to refuse it, if any."""
