@@ -36,7 +36,8 @@ def health(size=3, empty=(), down=(), leader=1, **fields):
         ]  # fmt: skip
         return NodeStatus(
             cluster="comitia", node=id, version="", role="", epoch=1, leader=leader, last=0,
-            committed=0, applied=0, snapshot=0, voters=(*ids,), learners=(), facts={}, doors={},
+            committed=0, applied=0, snapshot=0, learners=(), facts={}, doors={},
+            voters=() if id in empty else (*ids,),
             peers=peers, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0, now_ms=0,
             outside=troubles.get(id), troubles={f"n{n}": why for n, why in troubles.items()},
             **{"protocol": "raft", "led": True} | fields,
@@ -59,6 +60,7 @@ def rescue(*survivors: int) -> Step:
         ({}, []),
         ({"empty": [2]}, [[replace(2)]]),
         ({"down": [2]}, [[Step("start", 2)], [Step("start new", 4), replace(2, 4)]]),
+        ({"empty": [1, 2]}, [[rescue(3)]]),  # n3 still follows n1
         ({"empty": [2], "down": [3], "leader": None}, [[Step("start", 3)], [rescue(1, 3)]]),
         ({"empty": [2, 3], "leader": None}, [[rescue(1)]]),
         ({"empty": [2], "leader": None}, []),
@@ -87,5 +89,6 @@ def test_a_refusal_keeps_its_remedies_on_the_way_to_the_operator(monkeypatch):
         admin_requests.request_change("", "/members", {})
     assert raised.value.remedies == sent.remedies
     assert str(raised.value) == (
-        "n2 is gone; to go on: start a new node as n4; then comitia members replace n2 --with n4"
+        "n2 is gone; to go on: start a new node as n4, with the present members in `members`; "
+        "then comitia members replace n2 --with n4"
     )

@@ -312,13 +312,16 @@ def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
     That is the status of the leader which most nodes follow, or else of the node with the highest
     epoch.  An arbitrary node would not do: a partitioned node knows no leader, or an outdated one.
     """
-    inside = [status for status in found.values() if status.outside is None]
+    admitted = {id: status for id, status in found.items() if status.outside is None}
+    # A node that is yet to be added knows only the initial members, and may follow one of them.
+    inside = [s for s in admitted.values() if s.node in (*s.voters, *s.learners)]
+    inside = inside or [*admitted.values()]
     following = Counter((status.epoch, status.leader) for status in inside if status.leader)
     if following:
         _, leader = max(following, key=lambda led: (following[led], led))
         inside = [status for status in inside if status.leader == leader]
     newest = max(inside or found.values(), key=lambda status: status.epoch)
-    return found.get(newest.leader or 0, newest)  # no node has ID 0
+    return admitted.get(newest.leader or 0, newest)  # the leader may have lost its disk
 
 
 def _troubles(

@@ -54,7 +54,7 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
             case "start empty":
                 return f"start n{self.node} with an empty data directory, and keep the old one"
             case "start new":
-                return f"start a new node as n{self.node}"
+                return f"start a new node as n{self.node}, with the present members in `members`"
             case "forbid bootstrap":
                 return f"restart n{self.node} with --initial-cluster-state existing"
             case "repeat":
