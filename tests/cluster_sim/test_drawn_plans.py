@@ -130,7 +130,17 @@ def test_a_campaign_counts_marks_and_names_the_required_ones_that_it_has_missed(
     assert f" 2 {others[0]}" in capsys.readouterr().out
 
 
+def test_some_ordinary_seeds_have_operators_unless_the_user_has_chosen_otherwise():
+    def operated(**settings):
+        return {bool(draw_plan(seed, ClusterSettings(**settings)).rounds) for seed in range(8)}
+
+    assert operated() == {False, True}
+    assert operated(operators=True, nodes=1) == {True}
+    assert operated(service="redis") == operated(faults=("crash",)) == operated(nodes=3) == {False}
+
+
 def test_a_shared_trouble_leaves_the_other_faults_of_its_seed_alone(monkeypatch):
+    monkeypatch.setattr("comitia.cluster_sim.plan.OPERATED_SHARE", 0)
     plans = [draw_plan(seed, ClusterSettings()) for seed in range(30)]
     monkeypatch.setattr("comitia.cluster_sim.plan.TROUBLED_SHARE", 1)
     for seed, plan in enumerate(plans):

@@ -45,6 +45,8 @@ from comitia.node.config import Config
 from comitia.node.host import Host
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import CorruptLog
+from comitia.ops.errors import OperationError
+from comitia.ops.member_replacement import plan_replacement
 from comitia.service.member_process import ServerMember, serve_until
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
@@ -60,7 +62,9 @@ RECOVERY_TIMEOUT_S = 60.0
 """A cluster without faults must be healthy within this time."""
 ADMIN_TIMEOUT_S = 20.0
 OPERATOR_WAIT_S = 3.0
-"""How long an operator waits for a comparison or a change of members, before asking again."""
+"""How long an operator waits for a comparison or a change of quorums, before asking again."""
+REPEAT_S = 1.0
+"""An operator repeats a command that has failed after this time."""
 RESTART_S = 0.5
 """A member that a disk error has stopped is started again after this time, as by systemd."""
 CHECKS = (MemberChecks, DurabilityChecks, RaftChecks, ServiceChecks, StateChecks, LeaseChecks)
@@ -497,34 +501,31 @@ class SimulatedCluster:
                 await self.replace(id)
 
     async def replace(self, id: int) -> None:
-        """Start a new member, let it take the place of member `id`, and switch that one off."""
+        """Start a new member, repeat `comitia members replace` until that has taken the place of
+        member `id`, and switch the old one off.
+        """
         new = self.add_machine()
         self.start(new)
-        voters, places = {*self.ids, new} - {id}, {new: str(self.peer_address(new))}
-        as_learner, deadline_s = True, self.world.now + 2 * RECOVERY_TIMEOUT_S
+        members = sorted({*self.ids, new} - {id})
+        nodes = tuple(str(self.address("admin", each)) for each in members)
+        note = partial(self.world.note, "operator")
+
+        def command() -> None:
+            replacement = plan_replacement(nodes, id, new, str(self.address("admin", new)))
+            if not replacement.done:
+                replacement.execute(note)
+
+        deadline_s = self.world.now + 2 * RECOVERY_TIMEOUT_S
         while True:
-            if self.world.now > deadline_s:
-                self.world.fail("recovery", f"n{new} cannot take the place of n{id}")
-            leader = new if self._leads(new) else self.leader()
-            server = None if leader is None else self.members[leader].server
-            if leader is not None and server is not None:
-                view = server.host.view
-                as_learner = as_learner and new not in (*view.voters, *view.learners)
-                wanted = (view.voters, [new]) if as_learner else (voters, [])
-                body = {"voters": sorted(wanted[0]), "learners": wanted[1], "places": places}
-                try:
-                    await asyncio.wait_for(self.admin(leader, "/members", body), OPERATOR_WAIT_S)
-                except OSError as error:
-                    self.world.note("operator", str(error) or "no answer in time")
-                    as_learner = as_learner and "no learners" not in str(error)
-                else:
-                    if not as_learner:
-                        break
-            await asyncio.sleep(0.5)
-        self.ids = sorted(voters)
+            await asyncio.sleep(POLL_S)
+            try:
+                await self.workstation.call(command)
+                break
+            except OperationError as error:
+                if self.world.now > deadline_s:
+                    self.world.fail("recovery", f"n{new} cannot take the place of n{id}: {error}")
+                note(str(error))
+                await asyncio.sleep(REPEAT_S)
+        self.ids = members
         self.members[id].holds += 1  # no fault starts it again
         self.kill(id)
-
-    def _leads(self, id: int) -> bool:
-        server = self.members[id].server
-        return server is not None and server.host.view.leader == id

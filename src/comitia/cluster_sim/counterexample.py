@@ -13,7 +13,7 @@ ATTEMPTS = 12
 """The most runs for each part of a plan; unlike a time limit, this is the same on every machine."""
 LOG_LINES = 60
 """An explanation shows this many of the last lines of the log."""
-ALWAYS_SHOWN = ("fault", "op1", "op2", "cluster")
+ALWAYS_SHOWN = ("fault", "admin1", "admin2", "cluster")
 
 
 @dataclass

@@ -48,8 +48,8 @@ ZONED_SHARE = 0.2
 """The share of the seeds whose members have zones, unless the user has chosen the faults."""
 TROUBLED_SHARE = 0.1
 """The same for the seeds that end with one of the `TROUBLES`."""
-OPERATED_SHARE = 0.0
-"""The same for the seeds with operators, unless the user has chosen a service or a size."""
+OPERATED_SHARE = 0.1
+"""The same for the seeds with operators, unless the user has chosen a service, a size or a time."""
 LASTING_SHARE = 0.05
 """The same for the seeds with a lasting cut or with distance."""
 DEPLOYED_SHARE = 0.6
@@ -154,7 +154,8 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     if settings.byzantine:
         return _draw_byzantine_plan(seed, settings)
     has_all = settings.faults == tuple(FAULTS)
-    is_ordinary = has_all and settings.service is None and settings.nodes is None
+    chosen = settings.service or settings.nodes or settings.seconds != DEFAULT_SECONDS
+    is_ordinary = has_all and not chosen
     if settings.operators or (is_ordinary and Random(f"{seed} operated").random() < OPERATED_SHARE):
         return _draw_operated_plan(seed, settings)
     others = tuple(f for f in settings.faults if f not in (*TROUBLES, *LASTING, *DEPLOYS))

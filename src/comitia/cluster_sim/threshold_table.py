@@ -176,6 +176,9 @@ COSTS: dict[str, float] = {
     "ops.byzantine.certified_backup:GRACE_S": 1.0,
     "ops.byzantine.certified_backup:MARKER_S": 2.0,
     "ops.byzantine.certified_backup:SIGN_S": 8.0,
+    "ops.leadership:ELECTION_S": 3.0,
+    "ops.leadership:POLL_S": 0.8,
+    "ops.membership:POLL_S": 0.6,
     "protocols.pbft.lost_disk_recovery:MIN_VIEW_TICKS": 20,
 }
 """Every run lowers these, because they only make it use more processor time."""

@@ -128,6 +128,8 @@ class AdviceFollower:
             cluster.switch_off(at)
             return
         if step.action == "start new":
+            if at and at not in cluster.ids:  # an earlier attempt, which has not joined
+                cluster.switch_off(at)
             cluster.start_node(step.node)
         else:
             if step.action == "start empty":

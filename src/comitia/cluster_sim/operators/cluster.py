@@ -65,7 +65,7 @@ class OperatedCluster(SimulatedCluster):
     def found(self, name: str, machines: Sequence[int]) -> None:
         """Configure `machines` as n1, n2 and so on of a new cluster."""
         self.name, self.ids, self.history = name, [*machines], ClusterHistory()
-        self.founders, self.cluster_id = tuple(machines), b""
+        self.founders, self._cluster_id = tuple(machines), b""
         self.lost: set[int] = set()
         """The IDs whose disks are lost."""
         self.node_ids = {at: id for id, at in enumerate(machines, 1)}
@@ -78,10 +78,13 @@ class OperatedCluster(SimulatedCluster):
         self._founders = {str(id): str(self.peer_address(at)) for id, at in self.places.items()}
         self.files |= {at: NodeFile(id, name, self._founders) for id, at in self.places.items()}
 
-    def start_node(self, id: int) -> int:
-        """Start a new machine as node `id`, with the founders' file; return the machine."""
+    def start_node(self, id: int, lists_founders: bool = False) -> int:
+        """Start a new machine as node `id`, which lists the present members; return the machine."""
+        assert self.configuration is not None
+        present = sorted(self.configuration.members & self.places.keys() - {id})
+        members = {str(each): str(self.peer_address(self.places[each])) for each in present}
         at = self.add_machine()
-        self.files[at] = NodeFile(id, self.name, self._founders)
+        self.files[at] = NodeFile(id, self.name, self._founders if lists_founders else members)
         self.node_ids[at] = id
         self.world.note(self.machine(at).name, f"is a new machine, configured as n{id}")
         self.start(at)
@@ -122,6 +125,14 @@ class OperatedCluster(SimulatedCluster):
     def running(self) -> dict[int, Host]:
         """Return the `Host` on each machine that runs a node, whether that is a member or not."""
         return {at: each.server.host for at, each in self.members.items() if each.server}
+
+    @property
+    def cluster_id(self) -> bytes:
+        """The ID of the present cluster; empty until it is founded."""
+        for host in () if self._cluster_id else self.running().values():
+            if host.links.identity.cluster == self.name:
+                self._cluster_id = self._cluster_id or identity_of(host).cluster
+        return self._cluster_id
 
     def belongs(self, host: Host) -> bool:
         """Return whether `host` has data of the present cluster."""
@@ -166,10 +177,8 @@ class OperatedCluster(SimulatedCluster):
         add_hook(self.world, host.application, "apply", observed)
 
     def _observe(self, at: int, host: Host, slot: Slot) -> None:
-        self.cluster_id = self.cluster_id or identity_of(host).cluster
-        view = host.view
-        if self._slot < slot == view.last and not view.joint:  # all of its log is committed
-            self._slot, self.configuration = slot, Configuration.of(view)
+        if self._slot < slot == host.view.last and not host.view.joint:  # its log is committed
+            self._slot, self.configuration = slot, Configuration.of(host.view)
         if self.configuration is not None:
             members = self.configuration.members
             self._applying.setdefault(host.id, at)

@@ -171,7 +171,10 @@ class Replace(Command):
 
     def plan(self, session: Session) -> Plan | None:
         found = plan_replacement(session.nodes, self.id, self.successor, self.http)
-        return None if found.done else Plan(found.description, lambda: found.execute(session.echo))
+        if found.done:
+            self._needs_vote = False  # it says what the successor is
+            return None
+        return Plan(found.description, lambda: found.execute(session.echo))
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
         if self.id in configuration.members:
@@ -186,6 +189,20 @@ class Replace(Command):
                 yield before.with_learner(new)
             if self.id in before.members:
                 yield before.with_successor(self.id, new)
+            else:
+                yield before.with_voter(new)
+        for reserved in before.learners - {self.id} if self.successor is None else ():
+            yield before.without(reserved)
+
+    def is_shown(
+        self, cluster: OperatedCluster, plan: str, before: Configuration, after: Configuration
+    ) -> bool:
+        leaving, joining = before.members - after.members - {self.id}, after.voters - before.voters
+        if any(not re.search(rf"(leave: .*|becomes )n{id}\b", plan) for id in leaving):
+            return False
+        if joining and self.id not in before.members and "is not a member" not in plan:
+            return False
+        return super().is_shown(cluster, plan, before, after)
 
 
 @dataclass

@@ -43,6 +43,11 @@ class Configuration:
         """The voters and the learners."""
         return self.voters | self.learners
 
+    @property
+    def spares(self) -> frozenset[int]:
+        """The members that are in no minimal quorum."""
+        return self.members.difference(*self.commit, *self.elect)
+
     def can_serve(self, who: Iterable[int]) -> bool:
         """Return whether `who` can both elect and commit."""
         return all(any(map(set(who).issuperset, each)) for each in (self.commit, self.elect))

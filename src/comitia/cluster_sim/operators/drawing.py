@@ -15,7 +15,7 @@ FAULTS = ("crash", "power-loss", "restart", "pause", "partition", "isolation", "
 """The faults that may strike while commands run."""
 FAULTY_SHARE, FAULT_S = 0.4, 2.0
 """The share of the rounds with a fault, and its longest duration."""
-SIZES = (1, 1, 3, 3, 3, 4, 5)
+SIZES = (1, 1, 3, 3, 3, 3, 3, 4, 5)
 SAVINGS = (Threshold("node.storage.wal:BEGIN_BYTES", (16 << 10,)),)
 """Every seed has these thresholds, which save processor time."""
 
@@ -32,7 +32,7 @@ class Round(NamedTuple):
 def draw_rounds(rng: Random, nodes: int, allowed: Collection[str]) -> tuple[Round, ...]:
     """Return the rounds for a cluster that begins with so many `nodes`, with `allowed` faults."""
     kinds = ["grow"] * (nodes == 1) + rng.choices(
-        [*ROUNDS], [*ROUNDS.values()], k=rng.randint(2, 3)
+        [*ROUNDS], [*ROUNDS.values()], k=rng.randint(1, 2)
     )
     faults = [name for name in FAULTS if name in allowed]
 

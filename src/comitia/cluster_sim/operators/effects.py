@@ -98,7 +98,8 @@ class EffectChecks:
             if each.outcome is Outcome.DONE and not each.achieved:
                 text = f"{each} reports success, but never had its effect: {self._present}"
                 self._world.fail("planned-effects", text)
-            if each.outcome is Outcome.REFUSED and each.achieved and each.command.is_unique:
+            outcomes = {other.outcome for other in self._attempts if other.command is each.command}
+            if outcomes == {Outcome.REFUSED} and each.achieved and each.command.is_unique:
                 self._world.fail("planned-effects", f"{each} has had its effect")
         # A node may still be working on the request of an unfinished command.
         self._attempts = [each for each in self._attempts if each.is_unfinished]

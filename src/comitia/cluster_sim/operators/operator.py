@@ -35,12 +35,12 @@ class Operator:
 
     def __init__(self, cluster: OperatedCluster, effects: EffectChecks, number: int) -> None:
         self._cluster, self._world, self._effects = cluster, cluster.world, effects
-        self.workstation = Workstation(cluster.world, number)
+        self._name, self.workstation = f"admin{number}", Workstation(cluster.world, number)
         self.rng = Random(f"{cluster.world.seed} operator {number}")
 
     def note(self, text: str) -> None:
         """Add a line to the log of the run."""
-        self._world.note(self.workstation.name, text)
+        self._world.note(self._name, text)
 
     def _log_in(self) -> Session:
         """Choose the node to ask: one that runs, and has not founded a cluster of its own."""

@@ -34,6 +34,10 @@ MAX_MEMBERS = 6
 START_S = 0.2
 """An operator waits about this long between the start of a node and a command that needs it."""
 ATTEMPTS = 3
+TOLERANT_SHARE = 0.5
+"""The share of the rounds after which the cluster must tolerate a failure again.  The others leave
+small clusters and odd quorum systems to the next round.
+"""
 
 
 class Script:
@@ -62,7 +66,9 @@ class Script:
             self._world.note("fault", f"round {number}: {each.kind}")
             self._round, self._rng = each, Random(each.seed)
             await getattr(self, f"_{each.kind.replace('-', '_')}")()
-            await self._settle(needs_spare=number == len(rounds))
+            await self._settle(
+                needs_spare=each.kind == "grow" or self._rng.random() < TOLERANT_SHARE
+            )
 
     async def _settle(self, needs_spare: bool = False) -> None:
         cluster = self._cluster
@@ -82,14 +88,15 @@ class Script:
     async def _grow(self) -> None:
         operators = self._rng.choice((1, 2))
         await self._together([self._addition(learner=False) for _ in range(operators)])
-        await self._settle(needs_spare=True)
 
     async def _commands(self) -> None:
         rng = self._rng
-        await self._prepare(rule_share=0.4, learner_share=0.3)
+        await self._prepare(rule_share=0.4, member_share=0.3)
         kinds = rng.choices([*COMMANDS], [*COMMANDS.values()], k=rng.choice((1, 2, 2, 2)))
         if rng.random() < 0.3:  # commands of one kind collide most
             kinds = [kinds[0]] * 2
+        if self._configuration.spares and rng.random() < 0.4:
+            kinds[0] = "replace"
         chosen = [self._draw_command(kinds[0])]
         for kind in kinds[1:]:
             rivals = self._rivals(chosen[0]) if rng.random() < 0.5 else ()
@@ -99,12 +106,12 @@ class Script:
     async def _lost_disks(self) -> None:
         """Some machines return with empty disks, and others never."""
         cluster, rng = self._cluster, self._rng
-        await self._prepare(rule_share=0.5, learner_share=0.1)
+        await self._prepare(rule_share=0.5, member_share=0.1)
         self._advice.safe_keys = len(self.writer.acknowledged)
         await cluster.wait_until_caught_up()
         members = sorted(self._configuration.members)
         members.remove(rng.choice(sorted(self._configuration.voters)))  # it keeps its data
-        lost = rng.sample(members, min(len(members), rng.choice((1, 1, 2, 2))))
+        lost = rng.sample(members, min(len(members), rng.choice((1, 1, 2))))
         if len(cluster.founders) == 1 and (
             founders := [id for id in members if cluster.places[id] in cluster.founders]
         ):
@@ -145,8 +152,8 @@ class Script:
         for at in sorted(cluster.running().keys() - cluster.ids):
             cluster.switch_off(at)
 
-    async def _prepare(self, rule_share: float, learner_share: float) -> None:
-        """Perhaps give the cluster a quorum system, a learner, and snapshots."""
+    async def _prepare(self, rule_share: float, member_share: float) -> None:
+        """Perhaps give the cluster a quorum system, another member, and snapshots."""
         rng, operator = self._rng, self._operators[0]
         if rng.random() < 0.3:
             for host in self._cluster.hosts().values():
@@ -155,12 +162,11 @@ class Script:
             return
         if rng.random() < rule_share:
             await operator.run(self._draw_command("quorums"))
-        if rng.random() < learner_share and len(self._configuration.members) < MAX_MEMBERS:
-            addition = self._addition(learner=True)
+        if rng.random() < member_share and len(self._configuration.members) < MAX_MEMBERS:
+            addition = self._addition(learner=rng.random() < 0.5)
             await asyncio.sleep(START_S)
             await operator.run(addition)
         await self._cluster.wait_until_healthy()
-        await self.writer.check()
 
     async def _outwait_second_cluster(self) -> None:
         """Give `IdentityChecks` the time to judge, before an operator steps in."""
@@ -178,6 +184,7 @@ class Script:
         _, attempts = await asyncio.gather(
             self._injector.run(self._round.faults), asyncio.gather(*works)
         )
+        self._stop_twins()
         for operator, attempt in zip(self._operators, attempts, strict=False):
             causes = [each.causes for each in self._effects.changes[earlier:]]
             alone = all(
@@ -185,6 +192,15 @@ class Script:
             )
             if causes and alone and not attempt.achieved and not self._cluster.lacks_disks:
                 await self._complete(operator, attempt.command)
+
+    def _stop_twins(self) -> None:
+        """Stop the new machines whose IDs another machine has too."""
+        cluster = self._cluster
+        ids = {at: cluster.node_ids.get(at) for at in cluster.running()}
+        for at, id in ids.items():
+            if at not in cluster.ids and [*ids.values()].count(id) > 1:
+                self._world.count_mark("operators.twins")
+                cluster.switch_off(at)
 
     async def _work(self, operator: Operator, command: Command) -> Attempt:
         cluster = self._cluster
@@ -254,13 +270,13 @@ class Script:
         """Start a machine with the next ID; the other operator may have chosen the same."""
         cluster = self._cluster
         taken = {*cluster.places, *self._configuration.members, *cluster.lost}
-        if self._rng.random() < 0.85:
+        if self._rng.random() < 0.9:
             taken |= {
                 cluster.files[at].node
                 for at in cluster.files
                 if cluster.files[at].cluster == cluster.name
             }
-        return max(taken) + 1, cluster.start_node(max(taken) + 1)
+        return max(taken) + 1, cluster.start_node(max(taken) + 1, self._rng.random() < 0.5)
 
     def _addition(self, learner: bool) -> Command:
         id, at = self._start_node()
@@ -268,8 +284,9 @@ class Script:
 
     def _replacement(self, old: int) -> Command:
         cluster, rng, configuration = self._cluster, self._rng, self._configuration
-        others = sorted(configuration.learners - {old}) * 3 + sorted(configuration.voters - {old})
-        if others and rng.random() < (0.7 if configuration.learners else 0.2):
+        spares = sorted(configuration.spares - {old})
+        others = spares or sorted(configuration.voters - {old})
+        if others and rng.random() < (0.8 if spares else 0.1):
             new = rng.choice(others)
             return commands.Replace(old, cluster.places[new], new)
         new, at = self._start_node()
