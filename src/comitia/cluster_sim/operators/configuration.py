@@ -84,6 +84,8 @@ class Configuration:
 
     @property
     def _has_majorities(self) -> bool:
+        if self.rule:  # an expression stays one, even if it has the same quorums
+            return self.rule == describe_rule(None)
         return self.commit == self.elect == _majorities(self.voters)
 
     def _with(self, voters: frozenset[int], learners: frozenset[int]) -> Configuration:

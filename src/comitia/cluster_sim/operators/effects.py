@@ -125,30 +125,38 @@ class EffectChecks:
     def _explain(self, change: Change) -> None:
         self._world.count_mark("operators.change-explained")
         self.changes.append(change)
+        active = self._active()
         for steps in range(1, UNSEEN_CHANGES + 2):
             if change.causes:
                 return
-            change.causes = [*self._causes(change.before, change.after, steps)]
+            change.causes = [*self._causes(active, change.before, change.after, steps)]
         if not change.causes:
-            plans = "".join(f"\n  {each.command}: {each.plan}" for each in self._confirmed())
+            plans = "".join(f"\n  {each.command}: {each.plan}" for each in active)
             self._world.fail("planned-effects", f"no plan has shown {change}{plans}")
 
-    def _confirmed(self) -> list[Attempt]:
+    def _active(self) -> list[Attempt]:
+        """Return the confirmed attempts that may still change something."""
         return [
-            a for a in self._attempts if a.plan is not None and a.outcome is not Outcome.REFUSED
+            each
+            for each in self._attempts
+            if each.plan is not None
+            and each.outcome is not Outcome.REFUSED
+            and not (each.outcome is Outcome.DONE and each.achieved)
         ]
 
     def _causes(
-        self, before: Configuration, after: Configuration, steps: int
+        self, active: list[Attempt], before: Configuration, after: Configuration, steps: int
     ) -> Iterator[tuple[Attempt, ...]]:
         """Yield the sequences of so many attempts whose steps lead from `before` to `after`."""
-        for each in self._confirmed():
+        for each in active:
             for following in each.command.steps(before, after.members):
                 if following == before or (steps == 1) != (following == after):
                     continue
                 shown = after if steps == 1 else following
                 if not each.command.is_shown(self._cluster, each.plan or "", before, shown):
                     continue
-                for rest in self._causes(following, after, steps - 1) if steps > 1 else [()]:
+                for rest in (
+                    self._causes(active, following, after, steps - 1) if steps > 1 else [()]
+                ):
                     self._note_goals(following)
                     yield each, *rest

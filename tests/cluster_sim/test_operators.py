@@ -1,0 +1,83 @@
+"""Seeds with operators repeat, and find the faults that released versions had in their commands."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import pytest
+
+from comitia import protocols
+from comitia.cluster_sim.plan import ClusterSettings, draw_plan
+from comitia.cluster_sim.run import run, run_checked
+from comitia.ops import conditional_change
+
+SEEDS = 300
+body_for = conditional_change._body_for
+
+
+def without_field(name: str):
+    return lambda *arguments: {k: v for k, v in body_for(*arguments).items() if k != name}
+
+
+class Defect(NamedTuple):
+    says: str
+    target: str
+    replacement: object
+    invariant: str
+    first_seed: int
+    """The search begins at this seed, which has found the defect before."""
+
+    def __str__(self) -> str:
+        return self.says
+
+
+DEFECTS = [
+    Defect(
+        "a founder with an empty disk keeps serving",
+        "comitia.node.storage.identity.is_survivor", lambda *arguments: False,
+        "one-cluster", 36,
+    ),
+    Defect(
+        "a change has no precondition",
+        "comitia.ops.conditional_change._body_for", without_field("expected"),
+        "planned-effects", 39,
+    ),
+    Defect(
+        "a replacement takes a free ID without reserving it",
+        "comitia.ops.member_replacement.request_reservation", lambda nodes, expected, *_: expected,
+        "unique-ids", 421,
+    ),
+    Defect(
+        "the leader guesses who replaces whom",
+        "comitia.ops.conditional_change._body_for", without_field("replaces"),
+        "planned-effects", 315,
+    ),
+]  # fmt: skip
+
+
+def plan_of(seed: int):
+    return draw_plan(seed, ClusterSettings(operators=True))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("defect", DEFECTS, ids=str)
+def test_random_seeds_find_a_released_fault(defect: Defect, monkeypatch) -> None:
+    raft = protocols.load("raft")
+    for seed in range(defect.first_seed, defect.first_seed + SEEDS):
+        with monkeypatch.context() as patch:
+            patch.setattr(defect.target, defect.replacement)
+            violation = run(raft, plan_of(seed)).violation
+        if violation and violation.invariant == defect.invariant:
+            assert run(raft, plan_of(seed)).violation is None, "it is not the defect's doing"
+            print(seed)
+            return
+    pytest.fail(f"{defect}: survived {SEEDS} seeds")
+
+
+@pytest.mark.slow
+def test_a_seed_with_a_restore_gives_one_run() -> None:
+    plans = map(plan_of, range(SEEDS))
+    plan = next(each for each in plans if [r.kind for r in each.rounds] == ["restore"])
+    result = run_checked(protocols.load("zab"), plan, twice=True)
+    assert result.violation is None
+    assert {"operators.backup", "operators.restore"} <= result.marks.keys()
