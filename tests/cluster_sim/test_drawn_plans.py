@@ -119,7 +119,7 @@ def test_each_member_has_its_own_thresholds_and_settings_and_no_real_address():
 
 @pytest.mark.heavy
 def test_a_campaign_counts_marks_and_names_the_required_ones_that_it_has_missed(capsys):
-    assert {*declared_marks()} >= RARE
+    assert {*declared_marks(), *declared_marks(operators=True)} >= RARE
     first, *others = (name for name in declared_marks() if name not in RARE)
     tally = Tally()
     tally.add(Outcome(0, 0, 0, 0, 0, None, marks=tuple(others)))

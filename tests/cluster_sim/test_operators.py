@@ -81,3 +81,15 @@ def test_a_seed_with_a_restore_gives_one_run() -> None:
     result = run_checked(protocols.load("zab"), plan, twice=True)
     assert result.violation is None
     assert {"operators.backup", "operators.restore"} <= result.marks.keys()
+
+
+@pytest.mark.slow
+def test_an_addition_that_was_left_halfway_is_completed_by_its_repetition(monkeypatch) -> None:
+    monkeypatch.setattr("comitia.cluster_sim.operators.operator.INTERRUPTED", 1)
+    monkeypatch.setattr("comitia.cluster_sim.operators.operator.REPEATS", 0)
+    for plan in filter(lambda each: each.nodes == 1, map(plan_of, range(SEEDS))):
+        result = run(protocols.load("raft"), plan._replace(rounds=plan.rounds[:1]))
+        assert result.violation is None
+        if "operators.half-done" in result.marks:
+            return
+    pytest.fail("no addition has stopped halfway")

@@ -21,6 +21,8 @@ RARE = {
     "member.acquitted",
     "member.replaced-after-lost-disk",
     "member.stopped-by-damage",
+    "operators.advice-of-refusal",
+    "operators.half-done",
     "pages.piece-staged",
     "pages.torn-journal",
     "quorums.changed",
