@@ -24,6 +24,9 @@ LIKE_SPIDERMONKEY = {
     f"Array.from(new Set({_DATES}.map(Date.parse)))": [1583280000000],
     f"{_NO_DATES}.map(text => new Date(text))": [None] * len(_NO_DATES),
     "new Date('2020-02-29').toLocaleString().slice(0, -3)": "2/29/2020, 12:00:00",
+    "'a10'.localeCompare('a2', 'en', {numeric: true})": 1,
+    "'a'.localeCompare('Á', undefined, {sensitivity: 'base'})": 0,
+    "['de', 'sv'].map(locale => new Intl.Collator(locale).compare('ä', 'z'))": [-1, 1],
     "String(new Date(0))": "Thu Jan 01 1970 00:00:00 GMT+0000 (UTC)",
 }
 """Expressions whose values in QuickJS would differ, with those in CouchDB 3.3.1."""

@@ -142,7 +142,7 @@ def test_a_sandbox_that_hangs_is_killed(monkeypatch: pytest.MonkeyPatch, size: i
         {"validate_doc_update": "function (doc) { for each (x in doc); }"},
         {"validate_doc_update": "() => {}", "language": "erlang"},
         {"validate_doc_update": {"newDoc.type": "order"}, "language": "query"},
-        {"validate_doc_update": "() => new Intl.Collator()", "views": {"v": {"map": "("}}},
+        {"validate_doc_update": "() => new Intl.Segmenter()", "views": {"v": {"map": "("}}},
     ],
 )
 def test_a_replicated_rule_that_cannot_run_refuses_writes_until_it_is_replaced(

@@ -99,7 +99,7 @@ def test_a_call_that_runs_out_of_memory_fails_alone(pool: Sandboxes) -> None:
 
 
 def test_a_module_that_throws_does_so_every_time(pool: Sandboxes) -> None:
-    design = {"f": "() => require('rules')", "rules": "Intl.Collator()"}
+    design = {"f": "() => require('rules')", "rules": "undeclared()"}
     results = pool.run(Task("validate", json.dumps(design).encode(), [b"[]"] * 2, path=["f"]))
     assert [result[:2] for result in results] == [[500, "ReferenceError"]] * 2
 

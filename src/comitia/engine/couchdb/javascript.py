@@ -12,7 +12,7 @@ import msgspec
 from comitia.engine.couchdb.function_log import Notes
 from comitia.engine.couchdb.sandbox import Task, runtime_source
 from comitia.system.memory_limit import engine_share, memory_limit
-from comitia.wire.couchdb.collation import sort_key
+from comitia.wire.couchdb.collation import locale_sort_key
 from comitia.wire.couchdb.errors import CouchError
 from comitia.wire.couchdb.json_text import parse_json
 
@@ -109,9 +109,15 @@ def _stack_bytes() -> int:
     return STACK_BYTES if limit == resource.RLIM_INFINITY else min(STACK_BYTES, limit * 3 // 4)
 
 
-def _collate(pair: str) -> int:
-    left, right = map(sort_key, json.loads(pair))
-    return (left > right) - (left < right)
+def _collate(arguments: str) -> int | str:
+    """Return the order of two strings, or else why the locale and the options give none."""
+    left, right, *rules = json.loads(arguments)
+    try:
+        key = locale_sort_key(*rules)
+    except ValueError as error:
+        return str(error)
+    left, right = key(left), key(right)
+    return int(left > right) - int(left < right)
 
 
 def _first_line(error: Exception) -> str:

@@ -137,12 +137,22 @@
 
   const collate = globalThis.collate;
   delete globalThis.collate;
-  String.prototype.localeCompare = function (other, locale = 'en', options = undefined) {
-    if (options !== undefined || !/^en\b/.test(locale)) {
-      throw new RangeError('localeCompare supports no options, and no locale but "en"');
-    }
-    return collate(toJson([String(this), String(other)]));
-  };
+  function comparison(locales, options) {
+    const {numeric, sensitivity, caseFirst, ignorePunctuation} = options ?? {};
+    const locale = String([locales ?? []].flat()[0] ?? 'en');
+    const rules = [locale, !!numeric, `${sensitivity ?? 'variant'}`, `${caseFirst}`, !!ignorePunctuation];
+    return (left, right) => {
+      const order = collate(toJson([String(left), String(right), ...rules]));
+      if (typeof order === 'string') throw new RangeError(order);
+      return order;
+    };
+  }
+  replace(String.prototype, 'localeCompare', function (other, locales, options) {
+    return comparison(locales, options)(this, other);
+  });
+  globalThis.Intl = {Collator: function (locales, options) {
+    return {compare: comparison(locales, options)};
+  }};
 
   // SpiderMonkey's merge sort asks only whether an earlier element is greater than a later one.  So
   // it accepts comparisons such as `a > b`.  It also writes every element, even to a frozen array.

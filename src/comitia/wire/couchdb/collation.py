@@ -11,7 +11,7 @@ import struct
 import sys
 import unicodedata
 from collections.abc import Callable
-from functools import cache
+from functools import cache, lru_cache
 from importlib.util import find_spec
 from typing import Any, Final
 
@@ -72,6 +72,42 @@ def _collator() -> Callable[[str], bytes]:
 
     key: Callable[[str], bytes] = icu.Collator.createInstance(icu.Locale.getRoot()).getSortKey
     return key
+
+
+@lru_cache(maxsize=32)
+def locale_sort_key(
+    locale: str, numeric: bool, sensitivity: str, case_first: str, ignore_punctuation: bool
+) -> Callable[[str], bytes]:
+    """Return the key function for the options of JavaScript's `Intl.Collator`.
+
+    Raises ValueError.
+    """
+    is_plain = sensitivity == "variant" and case_first != "upper"
+    if is_plain and locale in ("en", "en-US", "en-GB") and not (numeric or ignore_punctuation):
+        return _collator()
+    if not has_icu():
+        raise ValueError("locales and their options need the extra `icu`")
+    import icu
+
+    names, values = icu.UCollAttribute, icu.UCollAttributeValue
+    strengths = {"base": values.PRIMARY, "case": values.PRIMARY, "accent": values.SECONDARY}
+    if sensitivity not in (*strengths, "variant"):
+        raise ValueError(f"invalid sensitivity: {sensitivity}")
+    try:
+        collator = icu.Collator.createInstance(icu.Locale.forLanguageTag(locale))
+    except icu.ICUError:
+        raise ValueError(f"invalid language tag: {locale}") from None
+    collator.setAttribute(names.STRENGTH, strengths.get(sensitivity, values.TERTIARY))
+    for is_wanted, name, value in (
+        (numeric, names.NUMERIC_COLLATION, values.ON),
+        (sensitivity == "case", names.CASE_LEVEL, values.ON),
+        (case_first == "upper", names.CASE_FIRST, values.UPPER_FIRST),
+        (case_first == "lower", names.CASE_FIRST, values.LOWER_FIRST),
+        (ignore_punctuation, names.ALTERNATE_HANDLING, values.SHIFTED),
+    ):
+        if is_wanted:
+            collator.setAttribute(name, value)
+    return lambda text: bytes(collator.getSortKey(text))
 
 
 def _approximate_key(text: str) -> bytes:
