@@ -2,6 +2,7 @@
 
 import array
 import datetime
+import decimal
 import fractions
 import importlib
 import re
@@ -36,6 +37,18 @@ def assert_comes_back(value, serializer=values):
 )
 def test_containers_of_the_standard_library_come_back(value):
     assert_comes_back(value)
+
+
+def test_a_restored_view_follows_its_mapping():
+    prices = {}
+    view, prices = values.unpack(values.pack([types.MappingProxyType(prices), prices]))
+    prices["chair"] = 5
+    assert view == {"chair": 5}
+
+
+def test_references_after_a_named_tuple_of_the_standard_library_lead_to_the_same_values():
+    lists = [[n] for n in range(5)]
+    assert_comes_back([decimal.Decimal("1.5").as_tuple(), *lists, *lists])
 
 
 @pytest.mark.heavy

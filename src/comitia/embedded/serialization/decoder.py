@@ -246,10 +246,8 @@ class _Decoder:
         has_names = pairs == b""
         names = self._names(items) if has_names and is_row(kind) else None
         made = self._refs[place] = self._construct(kind, way, name, arguments, names)
-        if (
-            state is None and way != CONVERTED and is_atom(kind)
-        ):  # a fast path, as for a time with a zone
-            return made
+        if state is None and items is None and way != CONVERTED and is_atom(kind):
+            return made  # a fast path, as for a time with a zone
         self._repair.on_constructed(made, arguments)
         if way == CONVERTED:
             return made

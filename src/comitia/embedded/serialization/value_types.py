@@ -6,6 +6,7 @@ The bytes name such a type only by a key in these tables, so they never choose a
 from __future__ import annotations
 
 import array
+import gc
 import re
 import time
 from collections.abc import Callable
@@ -46,6 +47,12 @@ def _reduced_arguments(value: Any) -> Any:
     return value.__reduce__()[1]
 
 
+def _viewed_mapping(view: MappingProxyType[Any, Any]) -> Any:
+    """Return the mapping behind `view`: over a copy, a restored view would miss later changes."""
+    (mapping,) = gc.get_referents(view)
+    return mapping
+
+
 _PYTZ_ZONE = _calling("pytz", "_p", _reduced_arguments)  # pytz keeps `_p` for its pickles
 _LIBRARY_CONVERTERS = {
     "pydantic_core._pydantic_core:TzInfo": _calling("pydantic_core", "TzInfo", _reduced_arguments),
@@ -60,7 +67,7 @@ _LIBRARY_CONVERTERS = {
     "array:array": Converter(
         "=array", lambda items: (items.typecode, items.tolist()), lambda saved: array.array(*saved)
     ),
-    "builtins:mappingproxy": Converter("=mappingproxy", dict, MappingProxyType),
+    "builtins:mappingproxy": Converter("=mappingproxy", _viewed_mapping, MappingProxyType),
     "re:Pattern": Converter(
         "=pattern", lambda pattern: (pattern.pattern, pattern.flags), lambda s: re.compile(*s)
     ),
