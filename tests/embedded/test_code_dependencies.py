@@ -146,3 +146,31 @@ def test_other_changes_leave_the_digest_alone(original):
 def test_the_helpers_and_constants_are_named(original):
     assert {"TAX", "RATE", "rounded", "_inherited", "discount", "total"} <= {*original.names}
     assert not {"log", "UNUSED", "host", "other"} & {*original.names}
+
+
+CACHING = """
+import logging
+
+RATES, PRICES, SEEN, CALLS = {"de": 19}, {}, set(), 0
+
+def price(net):
+    global CALLS
+    CALLS += 1
+    SEEN.add(net)
+    logging.getLogger(__name__).debug("pricing")
+    if net not in PRICES:
+        PRICES[net] = net + RATES["de"]
+    return PRICES[net]
+
+class Shop:
+    def sell(self, net):
+        return price(net)
+"""
+
+
+def test_caches_counters_and_the_name_of_the_module_are_no_constants():
+    fresh, used = release(CACHING), release(CACHING)
+    used.price(100)
+    one, other = (dependencies(each.Shop, each.Shop.sell, 1) for each in (fresh, used))
+    assert one == other
+    assert one.names == ("RATES", "price")

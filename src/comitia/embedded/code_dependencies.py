@@ -5,7 +5,8 @@ attribute of that name in the program's classes, modules and constant objects, b
 before the dot is not known.  So it finds too much rather than too little.
 
 It stops at libraries, of which it only records names.  It does not see what a function reads from
-files or the environment, nor a name that `getattr` computes.
+files or the environment, nor a name that `getattr` computes.  A global that the code itself
+changes, such as a cache or a counter, is no constant, and is left out.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ _SCALARS = (type(None), bool, float, complex, str, bytes, range, slice)
 _PRINTABLE = frozenset({"datetime", "decimal", "fractions", "ipaddress", "uuid", "zoneinfo"})
 """The modules whose objects have a `repr` that shows their value."""
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR", "IMPORT_FROM")
+_MUTATORS = frozenset({"add", "append", "appendleft", "clear", "extend", "setdefault", "update"})
 _CONSTRUCTORS = ("__new__", "__init__", "__post_init__", "__attrs_post_init__", "model_post_init")
 _NOT_OPERATORS = (*_CONSTRUCTORS, "__annotate__", "__annotate_func__", "__upgrade__")
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib")
@@ -69,8 +71,9 @@ def dependencies(kind: type, function: Callable[..., Any], version: int) -> Depe
     search = _Search(kind, version)
     own = search.describe(function)
     search.complete()
-    names = tuple(sorted({name for name, _ in search.found if not name.startswith("__")}))
-    return Dependencies(_hashed(own, *sorted(search.found)), names)
+    found = sorted(each for each in search.found if each[0] not in search.variables)
+    names = tuple(sorted({name for name, _ in found if not name.startswith("__")}))
+    return Dependencies(_hashed(own, *found), names)
 
 
 def _hashed(*parts: object) -> str:
@@ -85,6 +88,8 @@ class _Search:
         self._package = kind.__module__.partition(".")[0]
         self.found: set[tuple[str, str]] = set()
         """The name and the description of each dependency."""
+        self.variables = {"__name__"}  # one process may know a module as `__main__`
+        """The globals whose values differ between processes with the same code."""
         self._pending: deque[tuple[str, object, bool]] = deque()  # the arguments of `_depend`
         self._seen: dict[tuple[object, ...], object] = {}  # the values keep their IDs in use
         self._described: dict[tuple[int, int, bool], tuple[str, object]] = {}
@@ -238,6 +243,7 @@ class _Search:
                 self._depend(name, cell.cell_contents)
         for code in _code_objects(function.__code__):
             steps = _steps(code)
+            self.variables.update(_changed_globals(steps, namespace))
             for at, (step, following) in enumerate(pairwise(steps)):
                 name = step.argval
                 if step.opname in (*_ATTRIBUTE_LOADS, "STORE_ATTR"):
@@ -298,6 +304,25 @@ def _declared_defaults(kind: type) -> list[object]:
         getattr(kind, "__struct_defaults__", None),
         getattr(kind, "_field_defaults", None),
     ]
+
+
+def _changed_globals(steps: list[dis.Instruction], namespace: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the globals that `steps` assign, and the global containers that they fill."""
+    item_stores = {_start(step) for step in steps if step.opname == "STORE_SUBSCR"}
+    for step, following in pairwise(steps):
+        if step.opname == "STORE_GLOBAL":
+            yield step.argval
+        elif step.opname == "LOAD_GLOBAL":
+            is_container = issubclass(type(namespace.get(step.argval)), dict | list | set | deque)
+            is_mutated = following.opname in _ATTRIBUTE_LOADS and following.argval in _MUTATORS
+            if is_container and (is_mutated or _start(step) in item_stores - {None}):
+                yield step.argval
+
+
+def _start(step: dis.Instruction) -> tuple[int | None, int] | None:
+    """Return where the expression of `step` begins: `cache[key] = ...` begins with `cache`."""
+    at = step.positions
+    return None if at is None or at.col_offset is None else (at.lineno, at.col_offset)
 
 
 def _steps(code: CodeType) -> list[dis.Instruction]:
