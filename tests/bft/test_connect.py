@@ -162,6 +162,8 @@ def test_an_object_serves_all_kinds_of_callers_across_a_crash_and_an_upgrade(tmp
     with running(tmp_path, object=f"{source}:Shop", timeout_ms="30000") as cluster:
         with connect(Shop, cluster.client_file) as shop, ThreadPoolExecutor(8) as threads:
             assert sorted(threads.map(put, [shop] * 50)) == list(range(1, 51))
+            chairs = shop.of.watch("chair")
+            assert next(chairs) == 50
             assert shop.who() == ("c2", pytest.approx(time.time(), abs=60))
             assert shop.keep(set("hash seeds differ")) == set("hash seeds differ")
             with pytest.raises(SoldOut) as raised:
@@ -169,6 +171,9 @@ def test_an_object_serves_all_kinds_of_callers_across_a_crash_and_an_upgrade(tmp
             assert raised.value.left == 3
             with pytest.raises(comitia.NotDeterministic, match=r"Shop\.process"):
                 shop.process()
+            tables = shop.of.watch("table")
+            assert (next(tables), shop.put("table"), next(tables)) == (0, 1, 1)
+        assert list(chairs) == []
         assert asyncio.run(put_from_tasks(cluster.client_file)) == (list(range(51, 101)), 1)
 
         with pickle.loads(pickle.dumps(shop)) as shop:  # noqa: S301 - our own bytes
