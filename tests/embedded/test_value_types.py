@@ -13,7 +13,11 @@ import types
 import msgspec
 import pytest
 
+from comitia.embedded.machine import ObjectMachine
+from comitia.embedded.opaque_object import OpaqueObjectMachine
 from comitia.embedded.serialization import SerializationError, Serializer
+from comitia.embedded.serialization.layout import SHAPE, TUPLE
+from comitia.kernel import DecodeError
 
 values = Serializer(types.new_class("Root"))
 
@@ -116,3 +120,83 @@ def test_reading_imports_the_modules_of_the_program_and_no_others(tmp_path, monk
         serializer.unpack(msgspec.msgpack.encode([10, "lazy_foreign:Thing"]))
     assert "lazy_foreign" not in sys.modules
     del sys.modules["lazy_root"], sys.modules["lazy_own"]
+
+
+@pytest.fixture
+def lazy_program(tmp_path, monkeypatch):
+    """Return a replicated class; another module of its program imports `lazy_named` when called."""
+    sources = {
+        "program/lazy_root.py": LAZY_ROOT,
+        "program/lazy_views/__init__.py": "def view():\n    import os, lazy_named as named",
+        "library/lazy_named.py": "class Thing: pass",
+        "library/lazy_foreign.py": "class Thing: pass",
+    }
+    for path, text in sources.items():
+        (tmp_path / path).parent.mkdir(exist_ok=True, parents=True)
+        (tmp_path / path).write_text(text)
+    for directory in ("program", "library"):
+        monkeypatch.syspath_prepend(tmp_path / directory)
+    yield importlib.import_module("lazy_root").Box
+    for name in ("lazy_root", "lazy_named", "lazy_foreign"):
+        sys.modules.pop(name, None)
+
+
+LAZY_ROOT = """
+import comitia
+
+class Box:
+    @comitia.command
+    def put(self, thing):
+        self.thing = thing
+"""
+
+
+def box_with(kind, module):
+    """Return the LEVEL command for a box with a thing of `module`, which is then forgotten."""
+    machine = ObjectMachine(kind())
+    machine.object.thing = importlib.import_module(module).Thing()
+    command = machine.level_command(1)
+    del sys.modules[module]
+    return command
+
+
+def restarted(machine, successor):
+    chunks = list(machine.snapshot())
+    for name in ("lazy_named", "lazy_foreign"):
+        sys.modules.pop(name, None)
+    successor.restore(chunks)
+    return successor
+
+
+def test_reading_imports_a_library_that_the_program_imports_later(lazy_program):
+    machine = ObjectMachine(lazy_program())
+    machine.apply([box_with(lazy_program, "lazy_named")])
+    thing = restarted(machine, ObjectMachine(lazy_program())).object.thing
+    assert type(thing).__module__ == "lazy_named"
+
+
+def test_new_logs_and_snapshots_import_no_other_library(lazy_program):
+    machine, command = ObjectMachine(lazy_program()), box_with(lazy_program, "lazy_foreign")
+    with pytest.raises(LookupError, match="import lazy_foreign"):
+        machine.apply([command])
+    importlib.import_module("lazy_foreign")
+    machine.apply([command])
+    with pytest.raises(DecodeError, match="import lazy_foreign"):
+        restarted(machine, ObjectMachine(lazy_program()))
+
+
+@pytest.mark.parametrize("place", ["initial object", "argument", "snapshot"])
+def test_data_of_earlier_releases_import_any_library_also_after_a_backup(lazy_program, place):
+    machine, level = ObjectMachine(lazy_program()), box_with(lazy_program, "lazy_foreign")[:4]
+    if place == "initial object":
+        machine.apply([level])
+    elif place == "argument":
+        args = msgspec.msgpack.encode([TUPLE, [[SHAPE, "lazy_foreign:Thing", [], []]]])
+        call = [b".put", args, msgspec.msgpack.encode(None), b"0", b"3.11 1 5e0c44d1a7f2"]
+        machine.apply([machine.level_command(1), call])
+    else:
+        _, *locks, _ = machine.snapshot()
+        machine.restore([msgspec.msgpack.encode([1, 1, 0, 0, len(locks)]), *locks, level[3]])
+    backup = restarted(machine, OpaqueObjectMachine())
+    thing = restarted(backup, ObjectMachine(lazy_program())).object.thing
+    assert type(thing).__module__ == "lazy_foreign"

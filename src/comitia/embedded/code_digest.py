@@ -41,6 +41,11 @@ def signed_version(signature: bytes) -> int:
     return int(signature.split()[1])
 
 
+def is_of_earlier_release(signature: bytes) -> bool:
+    """Return whether the proposer of a command ran a release with the second form."""
+    return b"+" not in signature
+
+
 @dataclass
 class _Replayed:
     """The calls of one method that a member has executed again with changed code."""

@@ -68,8 +68,9 @@ def apply_part(machine: ObjectMachine, command: Command, replay: Callable[..., N
     if len(checkpoint.parts) < int(count):
         return
     machine.checkpoint = None
+    data = b"".join(checkpoint.parts[at] for at in range(int(count)))
     try:
-        made = machine.serializer.unpack(b"".join(checkpoint.parts[at] for at in range(int(count))))
+        made = machine.unpack_object(data, is_released=True)
     except UNREADABLE as error:
         log.error("the object of another member cannot be read", reason=str(error))
         return

@@ -7,7 +7,8 @@ An exception is an ordinary reply, and does not stop any member.  The commands a
     .take ARGS KWARGS UNTIL SIGN  a method call; SIGN identifies the proposer's code
     LEVEL 2 2 OBJECT SIGN    enables the methods of version 2; the first LEVEL carries the initial
                              object, so that the constructor need not be deterministic; SIGN
-                             identifies the proposer's `upgrade`, if it has one
+                             identifies the proposer's `upgrade`, or is `-`; earlier releases
+                             omit it
     DO word [argument ...]   a command for the lock table, `comitia.machines.locks`
     ASK word [argument ...]  a query for the lock table
 
@@ -33,7 +34,7 @@ from typing import Any
 import msgspec
 
 from comitia.embedded import change_waiters
-from comitia.embedded.code_digest import CodeCheck, signed_version
+from comitia.embedded.code_digest import CodeCheck, is_of_earlier_release, signed_version
 from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
@@ -44,6 +45,7 @@ from comitia.embedded.object_contents import object_contents
 from comitia.embedded.serialization import (
     UNREADABLE,
     Field,
+    ReleasedReader,
     SchemaUsage,
     SerializationError,
     Serializer,
@@ -68,6 +70,8 @@ VERSION: Command = [b"ASK", b"VERSION"]
 """The query for the version of the class that all members run."""
 NOT_EXECUTED = b"?"
 """The prefix of the reply to a command that was not executed; the reason follows it."""
+NO_UPGRADE = b"-"
+"""The signature in a LEVEL command whose proposer's class has no `upgrade`."""
 
 
 class OutdatedCode(Error, ValueError):
@@ -81,7 +85,7 @@ MAX_BYTES = 4 << 20
 """The maximum size of a command, because members do nothing else while they copy it."""
 
 
-class _Head(Record):
+class _Head(Record, omit_defaults=True):
     """The header of a snapshot of the replicated object, stored as its first chunk."""
 
     level: int
@@ -90,6 +94,8 @@ class _Head(Record):
     number: int
     beside: int
     """This many chunks of `LockMachine` follow, and then those of the object."""
+    is_released: bool = True
+    """Whether the object needs `ReleasedReader`.  Earlier releases omit and ignore this field."""
 
 
 _encode_head = msgspec.msgpack.Encoder().encode
@@ -104,6 +110,7 @@ class ObjectMachine:
     def __init__(self, instance: Any) -> None:
         self.kind = type(instance)
         self.serializer = Serializer(self.kind)
+        self._released_reader = ReleasedReader(self.serializer)
         self.methods = replicated_methods(self.kind)
         self.object = instance
         self.level = 0
@@ -153,9 +160,15 @@ class ObjectMachine:
         except SerializationError as error:
             raise self.serializer.blame_attribute(self.object, error) from error
 
-    def unpack_object(self, data: bytes) -> Any:
-        """Return the object that `pack_object` has serialized.  Raises one of `UNREADABLE`."""
-        return self.serializer.unpack(data)
+    def unpack_object(self, data: bytes, is_released: bool = False) -> Any:
+        """Return the object that `pack_object` has serialized.  Raises one of `UNREADABLE`.
+
+        `is_released` says that an earlier release has written `data`.
+        """
+        return self._reader(is_released).unpack(data)
+
+    def _reader(self, is_released: bool) -> Serializer:
+        return self._released_reader if is_released else self.serializer
 
     def resume(self) -> None:
         """After a restore from a backup, let the fencing tokens of the locks leap ahead."""
@@ -236,8 +249,9 @@ class ObjectMachine:
         If `usage` is given, the classes and fields that occur are recorded there.  Raises one of
         the exceptions in `UNREADABLE` if this program cannot deserialize them.
         """
-        args = self.serializer.unpack(command[1], usage)
-        kwargs = self.serializer.unpack(command[2], usage) or {}
+        reader = self._reader(len(command) > 4 and is_of_earlier_release(command[4]))
+        args = reader.unpack(command[1], usage)
+        kwargs = reader.unpack(command[2], usage) or {}
         if usage is not None:
             usage.names.add((command[0].decode(), str(len(args)), *kwargs))
         return args, kwargs
@@ -269,7 +283,7 @@ class ObjectMachine:
         begin = b"" if self.level else self.pack_object()
         words = [b"LEVEL", b"%d" % level, b"%d" % self.supported_level, begin or b"-"]
         upgrade = getattr(self.kind, "upgrade", None)
-        return words if upgrade is None else [*words, self.code.signature(upgrade, level)]
+        return [*words, NO_UPGRADE if upgrade is None else self.code.signature(upgrade, level)]
 
     def unreadable_reason(self, command: Command, usage: SchemaUsage) -> str:
         """Return why this member's code cannot execute the method call `command`, or "" if it can.
@@ -344,7 +358,7 @@ class ObjectMachine:
         if level > self.supported_level:
             raise OutdatedCode(self._too_new_message(level))
         if not self.level:
-            self.object, self.shape = self.unpack_object(begin), shape
+            self.object, self.shape = self.unpack_object(begin, is_released=not signature), shape
         elif level > self.level:
             self.needs_snapshot = True
         if self.shape < level and not self._upgrade(level, signature):
@@ -360,7 +374,7 @@ class ObjectMachine:
         """
         if (upgrade := getattr(self.kind, "upgrade", None)) is None:
             return True
-        if signature:
+        if signature not in (b"", NO_UPGRADE):
             self.code.check(f"{self.kind.__qualname__}.upgrade", upgrade, signature, self.time_ms)
         before = None
         if signature == self.code.signature(upgrade, level):
@@ -535,7 +549,8 @@ class ObjectMachine:
     def digest(self) -> bytes:
         """Return a 32-byte digest of the whole state."""
         digest = blake2b(digest_size=32)
-        for chunk in (*self._header_chunks(), self.pack_object()):
+        # Members with the same state may differ in the reader that they have needed.
+        for chunk in (*self._header_chunks(is_released=True), self.pack_object()):
             digest.update(chunk)
         return digest.digest()
 
@@ -546,20 +561,20 @@ class ObjectMachine:
         whenever the next one is not ready yet.
         """
         pack = partial(self.serializer.pack_checked, self.object)
+        # The object may still have values of an earlier release that only its rule can read.
+        header = self._header_chunks(is_released=bool(self._released_reader.foreign_modules))
         try:
             data = pack(MAX_INLINE_ENTRIES if self.can_fork else math.inf)
         except TooManyEntries:
-            return chain(self._header_chunks(), run_in_fork(pack))
+            return chain(header, run_in_fork(pack))
         except SerializationError as error:
             raise UnsavableState(str(error)) from error
-        return chain(
-            self._header_chunks(), (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
-        )
+        return chain(header, (data[at : at + CHUNK] for at in range(0, len(data), CHUNK)))
 
-    def _header_chunks(self) -> list[bytes]:
+    def _header_chunks(self, is_released: bool) -> list[bytes]:
         """Return the first chunks of a snapshot: the header and the lock table."""
         beside = list(self.coordination.snapshot())
-        head = _Head(self.level, self.shape, self.time_ms, self._number, len(beside))
+        head = _Head(self.level, self.shape, self.time_ms, self._number, len(beside), is_released)
         return [_encode_head(head), *beside]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -571,7 +586,7 @@ class ObjectMachine:
                 raise DecodeError(self._too_new_message(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
             with gc.paused():  # the collector would examine all objects again and again
-                instance = self.unpack_object(b"".join(rest))
+                instance = self.unpack_object(b"".join(rest), head.is_released)
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error
         self.object = instance

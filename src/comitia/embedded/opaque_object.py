@@ -26,6 +26,7 @@ class OpaqueObjectMachine(ObjectMachine):
     def __init__(self) -> None:
         super().__init__(b"")
         self._skipped = ""  # the first entry of the log that needs the class
+        self._is_released = False
 
     @property
     def supported_level(self) -> int:
@@ -38,15 +39,16 @@ class OpaqueObjectMachine(ObjectMachine):
             raise OutdatedCode(NEEDS_CLASS.format(self._skipped))
         return bytes(self.object)
 
-    def unpack_object(self, data: bytes) -> Any:
+    def unpack_object(self, data: bytes, is_released: bool = False) -> Any:
         """Return `data` unchanged."""
+        self._is_released = is_released
         return data
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the chunks of a snapshot, as a member would write them."""
         data = self.pack_object()
         parts = (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
-        return chain(self._header_chunks(), parts)
+        return chain(self._header_chunks(self._is_released), parts)
 
     def _execute(self, command: Command) -> Reply:
         if command[0].startswith(b"."):

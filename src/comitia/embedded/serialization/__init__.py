@@ -7,6 +7,7 @@
 | `encoder`, `decoder` | walk a value and its encoding, without recursion |
 | `reduction` | takes an instance apart, as `copy` does |
 | `value_types` | the types of libraries, and those that a class declares |
+| `program_imports` | the modules that reading may import |
 | `set_order`, `graph_ranks` | order sets alike in all processes |
 | `frozen_records` | finds equal frozen records |
 | `cycle_repair` | completes what a cycle has left unfinished in the decoder |
@@ -14,11 +15,12 @@
 
 from comitia.embedded.serialization.errors import UNREADABLE, SerializationError, TooManyEntries
 from comitia.embedded.serialization.layout import Field, SchemaUsage
-from comitia.embedded.serialization.serializer import Serializer
+from comitia.embedded.serialization.serializer import ReleasedReader, Serializer
 
 __all__ = [
     "UNREADABLE",
     "Field",
+    "ReleasedReader",
     "SchemaUsage",
     "SerializationError",
     "Serializer",

@@ -6,11 +6,8 @@ import enum
 import importlib
 import math
 import sys
-import sysconfig
 import threading
 from collections.abc import Collection
-from importlib.machinery import PathFinder
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -33,9 +30,10 @@ from comitia.embedded.serialization.layout import (
     Field,
     SchemaUsage,
 )
+from comitia.embedded.serialization.program_imports import ProgramImports
 from comitia.embedded.serialization.set_order import SetOrder
 from comitia.embedded.serialization.stack_room import with_more_frames
-from comitia.embedded.serialization.value_types import VALUE_MODULES, ValueTypes
+from comitia.embedded.serialization.value_types import ValueTypes
 from comitia.system import gc
 
 SAVE_FRAMES, LOAD_FRAMES = 2000, 3000
@@ -64,6 +62,7 @@ class Serializer:
         self._root, self._home = root, root.__module__
         self._inner: dict[str, type] = {}  # exceptions defined in functions, as in tests
         self.types = ValueTypes(root)
+        self._imports = ProgramImports(self._home)
 
     # Writing.
 
@@ -224,21 +223,7 @@ class Serializer:
         return found
 
     def _may_import(self, module: str) -> bool:
-        """Return whether `module` has only value types, or is a part of the program.
-
-        A program need not have imported all of its own modules when it opens its object.
-        """
-        package, home = module.partition(".")[0], self._home.partition(".")[0]
-        if module.endswith("__main__"):
-            return False
-        if module in VALUE_MODULES or package == home:
-            return True
-        if (file := getattr(sys.modules.get(self._home), "__file__", None)) is None:
-            return False
-        depth = self._home.count(".") + (Path(file).stem == "__init__")
-        source = str(Path(file).absolute().parents[depth])
-        is_installed = source in sysconfig.get_paths().values()
-        return not is_installed and PathFinder.find_spec(package, [source]) is not None
+        return self._imports.allows(module)
 
     def may_call(self, kind: Any) -> bool:
         """Return whether deserialization may call the constructor of the class `kind`.
@@ -250,6 +235,21 @@ class Serializer:
             or kind.__module__.partition(".")[0] == self._home.partition(".")[0]
             or issubclass(kind, (enum.Enum, msgspec.Struct))
         )
+
+
+class ReleasedReader(Serializer):
+    """Reads the logs and snapshots of earlier releases, which imported the module of any class."""
+
+    def __init__(self, current: Serializer) -> None:
+        super().__init__(current._root)
+        self._inner, self._imports = current._inner, current._imports
+        self.foreign_modules: set[str] = set()
+        """The modules that it has needed, and that `Serializer` would not have imported."""
+
+    def _may_import(self, module: str) -> bool:
+        if not super()._may_import(module):
+            self.foreign_modules.add(module)
+        return True
 
 
 def _may_be_of_a_signal(error: Exception) -> bool:
