@@ -1,6 +1,7 @@
 """The values of libraries, those that a class declares, and the modules that reading imports."""
 
 import array
+import collections
 import datetime
 import decimal
 import fractions
@@ -13,6 +14,7 @@ import types
 import msgspec
 import pytest
 
+import comitia
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.opaque_object import OpaqueObjectMachine
 from comitia.embedded.serialization import SerializationError, Serializer
@@ -200,3 +202,19 @@ def test_data_of_earlier_releases_import_any_library_also_after_a_backup(lazy_pr
     backup = restarted(machine, OpaqueObjectMachine())
     thing = restarted(backup, ObjectMachine(lazy_program())).object.thing
     assert type(thing).__module__ == "lazy_foreign"
+
+
+class Unreadable:
+    Inner = collections.namedtuple("Inner", "x")  # its name says that the module has it
+
+    def __init__(self):
+        self.inner = self.Inner(1)
+
+    @comitia.command
+    def touch(self): ...
+
+
+def test_a_new_object_that_cannot_be_read_does_not_enter_the_log(tmp_path):
+    with pytest.raises(SerializationError, match=r"Unreadable\.inner: its copy cannot be read"):
+        comitia.open(Unreadable, tmp_path / "data")
+    assert not (tmp_path / "data").exists()

@@ -22,12 +22,15 @@ from comitia.embedded.divergence import COMPARE
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.serialization import Field, SchemaUsage
+from comitia.embedded.serialization.layout import PIECES
 from comitia.node.application_interface import HostAPI
 from comitia.quorums.survival import could_serve
 from comitia.service.replicated import ReplicatedService
 
 RETRY_S = 0.1
 """The pause before the others are asked again, if too few have answered."""
+NO_PIECES = "its release of Comitia cannot read long chains, or cycles through sets"
+"""Replaces the refusal of an earlier release, which is only the tag that it does not know."""
 
 SchemaNames = frozenset[tuple[str, ...]]
 _encode = msgspec.msgpack.Encoder().encode
@@ -114,7 +117,11 @@ class SchemaCheck:
         """
         replies = [_decode_answer(answer) for answer in answers if answer]
         waiting = self._waiting.pop(names)
-        refusals = [f"n{id} runs other code: {refusal}" for id, refusal, _ in replies if refusal]
+        refusals = [
+            f"n{id} runs other code: {NO_PIECES if refusal == str(PIECES) else refusal}"
+            for id, refusal, _ in replies
+            if refusal
+        ]
         if refusals:
             for call in waiting:
                 why = f"{refusals[0]}; repeat the call when all members run the same code"
