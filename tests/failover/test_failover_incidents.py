@@ -226,6 +226,18 @@ def a_restored_primary_skips_its_writes_before_the_controllers_see_it(seed):
     assert run.topology.serving not in ("", primary), "writes stop"
 
 
+def the_only_replica_has_a_gap_and_may_be_cloned(seed):
+    run = Incident(seed, count=2, mariadb=False)
+    run.write()
+    run.write()
+    run.kill("db1")
+    run.wait(12)
+    world = run.world.write("db2").restore("db1", 1).connect_by_hand("db1", "db2")
+    run.world = world.receive("db1").receive("db1").apply("db1")
+    run.wait(8)
+    run.write()
+
+
 LOST, STOP = "NoAcknowledgedWriteIsMissing", "writes stop"
 DEMOTES = Upkeep, "_demote", "found.waiting and found.truncates", "False"
 LEADER_FIRST = World, "execute", "killed._replace(acknowledged=self.acknowledged)", "killed"
@@ -257,6 +269,11 @@ MUTANTS = [
         a_restored_primary_skips_its_writes_before_the_controllers_see_it,
         LOST,
         [(Situation, "gap", "self.skipped(name)", "Position()")],
+    ),
+    (
+        the_only_replica_has_a_gap_and_may_be_cloned,
+        STOP,
+        [(AckSet, "_can_join", "self._needs_rebuild(name)", "False")],
     ),
     (a_partition_heals_while_groups_of_commits_wait, LOST, [DEMOTES, LEADER_FIRST]),
     (the_binary_log_fails, LOST, [(Planner, "_next", "self._close_unlogged()", "None")]),

@@ -67,3 +67,9 @@ def test_a_server_with_a_domain_of_its_own_must_have_logged_its_last_write():
 def test_mysql_has_a_gap_only_if_it_has_a_later_write_of_the_primary(executed, received, gap):
     found = replica(mysql(executed), mysql(received), origin="new")
     assert mysql_gap(found, "b", [mysql("a:1-78"), mysql("a:1-78,b:1-20,c:1")]) == mysql(gap)
+
+
+@pytest.mark.parametrize("primary", ["b:1-12:50", "b:1-51"], ids=["open", "just filled"])
+def test_a_hole_in_the_numbers_of_the_primary_is_no_gap_of_a_replica_that_lags(primary):
+    found = replica(mysql("b:1-11:50"), origin="new")
+    assert not mysql_gap(found, "b", [mysql("b:1-5:50"), mysql(primary)]).ranges

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from comitia.failover.model.checking import CONTROLLER, perform, planner_for, settle
 from comitia.failover.model.world import World, position
 from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Rebuild, Restart
-from comitia.failover.planning.observation import Tracker
+from comitia.failover.planning.observation import BinaryLog, Tracker
 from comitia.failover.planning.planner import Planner, Refused
 from comitia.failover.planning.position import Position
 from comitia.failover.planning.rehearsal import rehearse
@@ -780,6 +780,26 @@ def test_a_replica_with_a_gap_is_stopped_and_stays_no_candidate_until_it_has_oth
         group.planner().switch("db1")
     group.world = group.world.restore("db1", 2)
     assert "db1" in group.settle().members and not group.alarms()
+
+
+def test_mysql_keeps_its_id_while_the_floor_hides_whether_it_has_skipped():
+    group = Group(mariadb=False)
+    for _ in range(2):
+        group.write("db2", "db3")
+    group.kill("db1")
+    primary = group.settle().primary
+    for _ in range(2):
+        group.write(*group.topology.members)
+    group.topology = replace(group.topology, floor=(group.world.observe(primary).logged,))
+    world = group.world.restore("db1", 1).connect_by_hand("db1", primary)
+    group.world = world.receive("db1").receive("db1").apply("db1")
+    fetched = {"managed": False, "binary_log": BinaryLog(fetched=position(((primary, 1),)))}
+    for receiving in (True, False):
+        planner = group.planner({"db1": fetched | {"receiving": receiving}})
+        assert not planner.gap("db1") and not planner.may_skip("db1")
+    group.write(*group.topology.members)
+    group.world = group.world.receive("db1").receive("db1").apply("db1")
+    assert group.planner({"db1": fetched}).gap("db1")
 
 
 def test_a_primary_that_returns_with_older_data_does_not_testify():

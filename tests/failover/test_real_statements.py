@@ -31,8 +31,10 @@ from comitia.failover.planning.topology import Policy, Topology
 from comitia.failover.servers.accounts import publish_accounts
 from comitia.failover.servers.audit import clone_obstacle
 from comitia.failover.servers.connection import Connection, ConnectionLost, ServerError
+from comitia.failover.servers.gap_record import clear_gap_record, has_gap_record
 from comitia.failover.servers.headroom import Headroom, leave_reserved_connection
 from comitia.failover.servers.inspection import dialect_of
+from comitia.failover.servers.observer import HEARTBEAT_TABLE
 
 numbers = itertools.count(1)
 FOLLOW = Follow("db2", "db1", acknowledge=True, repoint=True)
@@ -359,8 +361,9 @@ def test_a_replica_skips_writes_with_its_id_unless_it_is_renumbered(pair, renumb
     assert bool(pair.sql("db2", f"SELECT 1 FROM shop.t WHERE id = {number}")) == renumbered
     survey = Survey(now_ms=0, seen={name: pair.see(name) for name in pair.sessions})
     planner = Planner(Topology(primary="db1"), survey, Policy(servers=("db1", "db2")))
-    assert bool(planner.gap("db2")) != renumbered
+    assert bool(planner.gap("db2")) != renumbered and survey.seen["db2"].binary_log.fetched.ranges
     pair.sql("db2", "SET GLOBAL server_id = 2" if renumbered else "SET GLOBAL server_id = 12")
+    assert not pair.mariadb or pair.see("db2").skipped_id == ("2" if renumbered else "12")
     pair.sql("db2", "STOP REPLICA", "START REPLICA")
     session.check()
 
@@ -372,8 +375,20 @@ def test_the_record_of_a_gap_is_part_of_the_data_but_of_no_log(pair):
     assert (found := pair.see("db2")).marked and found.read_only and not found.receiving
     assert found.logged == before
     pair.unlogged_sql("db2", "DELETE FROM comitia.heartbeat WHERE id = 2")
+    pair.do(Mark("db2", stop=True))  # the controller has not noticed the deletion yet
     session.check()
     assert not pair.see("db2").marked
+
+
+def test_a_primary_loses_the_record_of_a_gap_so_that_its_copies_may_replicate(pair):
+    row = "REPLACE INTO comitia.heartbeat VALUES (2, NOW())"
+    pair.sql("db1", "SET sql_log_bin = 0", *HEARTBEAT_TABLE, row)
+    before = pair.see("db1").logged
+    with pair.servers.connect("db1") as db:
+        assert has_gap_record(db)
+        clear_gap_record(db)
+        assert not has_gap_record(db) and db.value("SELECT @@sql_log_bin")
+    assert pair.see("db1").logged == before
 
 
 def test_no_rebuild_deletes_a_database_that_only_the_replica_has(pair):

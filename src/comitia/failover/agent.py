@@ -18,6 +18,7 @@ from comitia.failover.planning.position import Position
 from comitia.failover.servers import accounts
 from comitia.failover.servers.connection import NO_TABLE, Connection, ConnectionLost, ServerError
 from comitia.failover.servers.dialect import Dialect
+from comitia.failover.servers.gap_record import clear_gap_record
 from comitia.failover.servers.headroom import Headroom
 from comitia.failover.servers.inspection import dialect_of
 from comitia.failover.servers.mariadb import MariaDb
@@ -230,6 +231,7 @@ class WriteProbe:
             try:
                 async with Link(self._settings.servers[name], self._settings.login) as link:
                     logged_in = True
+                    await link.call(clear_gap_record, link.connection, timeout_s=None)
                     while True:
                         if write := await link.call(self._write, link.connection, timeout_s=None):
                             self._tracker.committed(write)

@@ -113,7 +113,7 @@ class AckSet(Situation):
             and self.role(name) != "maintenance"
             and (self._has_place(name, len(topology.ack_set)) or self.lacks_own_writes(name))
             and found.read_only
-            and not self._cannot_reconnect(name)
+            and not (self._cannot_reconnect(name) or self._needs_rebuild(name))
             and not (found.waiting or found.discards or self._fails_to_follow(name))
             and (not found.receiving or (self.hears(name) and not self._astray(found)))
             and (not self.diverged(name) or self._can_resume(name))

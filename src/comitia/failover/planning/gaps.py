@@ -7,13 +7,13 @@ is no repair, since they would overwrite newer rows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import GtidRange, Position
 
 
-def mysql_gap(found: Observation, writer: str, earlier: Iterable[Position]) -> Position:
+def mysql_gap(found: Observation, writer: str, earlier: Sequence[Position]) -> Position:
     """Return the ranges that a MySQL replica lacks in part, although it has later transactions.
 
     GTIDs of different origins have no order.  But if the replica has a later write of the primary,
@@ -22,14 +22,17 @@ def mysql_gap(found: Observation, writer: str, earlier: Iterable[Position]) -> P
     """
     missing: list[GtidRange] = []
     held, last = found.held, _last_write(found.held, writer)
+    # A primary fills a hole in its own numbers with its next writes, which then arrive last.
+    ordered = all(sum(r.origin == writer for r in each.ranges) <= 1 for each in earlier)
     for position in earlier:
         if _last_write(found.executed, writer) > _last_write(position, writer):
             missing += (r for r in found.executed.lacking(position) if r.origin != writer)
         if last > _last_write(position, writer):
             # A relay log does not list the transactions with the server's own UUID.
             missing += (r for r in held.lacking(position) if not r.written_by(found.origin))
-        before = (r for r in position.ranges if r.origin == writer and r.first < last)
-        missing += filter(held.lacks, (r._replace(last=min(r.last, last)) for r in before))
+        if ordered:
+            before = (r for r in position.ranges if r.origin == writer and r.first < last)
+            missing += filter(held.lacks, (r._replace(last=min(r.last, last)) for r in before))
     return Position.of(missing)
 
 

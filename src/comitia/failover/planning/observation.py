@@ -20,7 +20,9 @@ TEST_WRITE_MS = 1000
 
 
 class BinaryLog(msgspec.Struct, frozen=True):
-    """The evidence that a MariaDB server has applied the transactions in its position."""
+    """The evidence that a server has applied the transactions in its position.  On MySQL, only
+    `fetched` is needed.
+    """
 
     listed: Position = Position()
     """The last transaction of each server that it has logged."""

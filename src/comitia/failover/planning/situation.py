@@ -112,12 +112,15 @@ class Situation:
         """Return whether the replica `name` may lack writes with its own server ID.
 
         MySQL's GTIDs do not show that ID, so the writes of every earlier primary count, unless the
-        server has been replicating since the controllers connected it.
+        server has been replicating since the controllers connected it.  Nor do they count once its
+        receiver has fetched anything: it may have skipped already, and with a new ID it would apply
+        its old writes after newer ones.  With the old ID, the gap stays until it is found.
         """
         found, primary = self.seen[name], self.primary
         if found.truncates or primary is None or not primary.origin:
             return self.lacks_own_writes(name)
-        if found.renumbered or (found.managed and found.applying):
+        replicates = found.managed and found.applying
+        if found.renumbered or replicates or found.binary_log.fetched.ranges:
             return False
         return not all(r.written_by(primary.origin) for r in found.held.lacking(primary.executed))
 

@@ -14,13 +14,8 @@ from comitia.failover.servers.connection import (
     ServerError,
     replication_user,
 )
-from comitia.failover.servers.observer import (
-    FOREVER_MS,
-    GAP_ROW,
-    HEARTBEAT_TABLE,
-    Observer,
-    is_stream,
-)
+from comitia.failover.servers.gap_record import GAP_ROW
+from comitia.failover.servers.observer import FOREVER_MS, HEARTBEAT_TABLE, Observer, is_stream
 from comitia.system.addresses import Address
 
 LOCK = "comitia.controller"
@@ -82,7 +77,8 @@ class Dialect(Observer):
                 self._marked = True  # until the next check, even if the record fails
                 if action.stop:
                     self._stop_receiver()
-                self._mark()
+                if not found.marked:  # else an operator may just have deleted the record
+                    self._mark()
             case actions.Rebuild():
                 self.check_rebuild(action, found)
                 self._clone(self.servers[action.donor])

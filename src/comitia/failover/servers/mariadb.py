@@ -103,8 +103,10 @@ class MariaDb(Dialect):
 
     def _positions(self, channel: Row) -> Positions:
         row = self.db.rows(
-            "SELECT @@gtid_slave_pos AS applied, @@gtid_binlog_state AS logged, @@server_id AS id"
+            "SELECT @@gtid_slave_pos AS applied, @@gtid_binlog_state AS logged, "
+            "@@GLOBAL.server_id AS id"
         )[0]
+        self.variables["server_id"] = str(row["id"])  # an outdated one would suggest a gap
         logged = Position.from_mariadb(row["logged"])
         executed = logged | Position.from_mariadb(row["applied"])
         return Positions(

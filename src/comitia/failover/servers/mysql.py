@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from comitia.failover.planning.observation import Observation
+from comitia.failover.planning.observation import BinaryLog, Observation
 from comitia.failover.planning.position import Position
 from comitia.failover.servers.connection import Connection, Row, ServerError
 from comitia.failover.servers.dialect import HEARTBEAT_S, Dialect
@@ -159,13 +159,15 @@ class MySql(Dialect):
         owned = re.sub(r"#\d+", "", self.db.value("SELECT @@GLOBAL.gtid_owned"))
         executed = Position.from_mysql(self.db.value("SELECT @@GLOBAL.gtid_executed"))
         uuid = self.variables["server_uuid"]
-        held = executed | Position.from_mysql(channel.get("retrieved_gtid_set", ""))
+        fetched = Position.from_mysql(channel.get("retrieved_gtid_set", ""))
+        held = executed | fetched
         committing = (r for r in Position.from_mysql(owned).ranges if r.origin.startswith(uuid))
         return Positions(
             executed=executed,
             logged=executed | Position.of(committing),
             received=Position.of(r for r in held.ranges if not r.origin.startswith(uuid)),
             written=Position.of(r for r in executed.ranges if r.origin.startswith(uuid)),
+            binary_log=BinaryLog(fetched=fetched),
         )
 
     def _completed(self, found: Observation, channel: Row) -> Observation:

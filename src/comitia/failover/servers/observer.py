@@ -13,13 +13,12 @@ from comitia.failover.planning.observation import BinaryLog, Observation, SemiSy
 from comitia.failover.planning.position import Position
 from comitia.failover.servers.connection import (
     ACCOUNT_PREFIX,
-    NO_TABLE,
     Connection,
     ConnectionLost,
     Row,
-    ServerError,
     replication_user,
 )
+from comitia.failover.servers.gap_record import has_gap_record
 from comitia.system.addresses import Address
 
 FOREVER_MS = (1 << 32) - 1
@@ -30,9 +29,6 @@ HEARTBEAT_TABLE = (
     "CREATE TABLE IF NOT EXISTS comitia.heartbeat "
     "(id INT PRIMARY KEY, written DATETIME(6)) ENGINE = InnoDB",
 )
-GAP_ROW = 2
-"""The row of `comitia.heartbeat` that exists only on a server that has skipped transactions."""
-_UNREADABLE = (*NO_TABLE, 1044, 1142)
 SESSIONS_S = 2.0
 """How long a list of the sessions is reused while no counter suggests that it has changed."""
 _SERVER_THREADS = ("system user", "event_scheduler")
@@ -112,17 +108,9 @@ class Observer:
         self.findings = [*self._check_privileges(), *self._check_settings()]
         if before and before != self._privileges:
             raise ConnectionLost("the account's new privileges need a new session")
-        self._marked = self._has_gap_row()
-
-    def _has_gap_row(self) -> bool:
-        if not (self.db.value("SELECT @@read_only") or self.db.rows(self.REPLICA_STATUS)):
-            return False  # on the primary, a client's lock on the table would hold the probes up
-        try:
-            return bool(self.db.rows("SELECT 1 FROM comitia.heartbeat WHERE id = %s", GAP_ROW))
-        except ServerError as error:
-            if error.code not in _UNREADABLE:  # `audit` names a missing privilege
-                raise
-            return False
+        # On the primary, a client's lock on the table would hold the probes up.
+        replica = bool(self.db.value("SELECT @@read_only") or self.db.rows(self.REPLICA_STATUS))
+        self._marked = replica and has_gap_record(self.db)
 
     def _unused_id(self, name: str) -> str:
         """Return the server ID for `Renumber`.  It differs for each server and each start."""
