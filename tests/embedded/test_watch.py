@@ -130,3 +130,12 @@ def test_a_watch_continues_across_a_change_of_the_leader(tmp_path):
             comitia.close(each)
     thread.join()
     assert seen == sorted(set(seen))
+
+
+@pytest.mark.heavy
+def test_a_candidate_stops_trying_when_its_object_is_closed(tmp_path):
+    stock = comitia.open(Stock, tmp_path)
+    with comitia.connect(stock, ttl=1) as session:
+        comitia.close(stock)
+        with pytest.raises(comitia.Unreachable, match="closed"):
+            session.lead("scheduler").run(lambda held: None)

@@ -29,5 +29,9 @@ class LoginRefused(Unreachable):
     """Too few servers answer, and one has refused the user or password: waiting will not help."""
 
 
+class ObjectClosed(Unreachable):
+    """The program has closed the replicated object on which the session runs."""
+
+
 class Unsupported(CoordinationError):
     """These servers cannot provide the requested feature safely."""

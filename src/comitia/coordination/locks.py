@@ -24,6 +24,7 @@ from comitia.coordination.errors import (
     LoginRefused,
     Lost,
     NotAcquired,
+    ObjectClosed,
     Unreachable,
 )
 from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, with_timeout
@@ -618,7 +619,8 @@ class _Retries:
     def raise_unless_retryable(self, error: Lost | Unreachable) -> None:
         outage = isinstance(error, Unreachable)
         is_final = isinstance(error, LoginRefused) or self._lock._options.wait_s is not None
-        if self._lock._runtime.closed or (outage and is_final and not self._has_held):
+        is_closed = self._lock._runtime.closed or isinstance(error, ObjectClosed)
+        if is_closed or (outage and is_final and not self._has_held):
             raise error
         if outage and elapsed_s() - self._warned_s >= WARN_EVERY_S:
             self._warned_s = elapsed_s()

@@ -7,6 +7,7 @@ from typing import Any
 
 from comitia.coordination.backends.cluster import poll_claims
 from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer
+from comitia.coordination.errors import ObjectClosed
 from comitia.embedded.call import CallKind, CallTimeout, await_reply
 from comitia.embedded.change_waiters import LOCKS, change_query
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
@@ -29,7 +30,7 @@ async def submit_command(
     except CallTimeout as late:
         raise NoAnswer(str(access.timeout_error(late.call))) from late
     except (NotExecuted, OutcomeUnknown) as error:
-        raise NoAnswer(str(error)) from error
+        raise NoAnswer(str(error)) from (ObjectClosed(error) if access.closed else error)
     if isinstance(reply, Failure):
         raise ErrorReply(reply.text.removeprefix("ERR "))
     return reply

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Any
 
 import redis.asyncio
@@ -10,7 +10,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
-from comitia.coordination.errors import LoginRefused, Unreachable
+from comitia.coordination.errors import LoginRefused, ObjectClosed, Unreachable
 from comitia.coordination.url_parser import Endpoint
 
 
@@ -22,8 +22,10 @@ class ErrorReply(Exception):
     """The server answered with this error."""
 
 
-def unreachable(text: str, errors: Iterable[BaseException]) -> Unreachable:
+def unreachable(text: str, errors: Collection[BaseException]) -> Unreachable:
     """Return the exception for a request that has failed with `errors` at too many servers."""
+    if any(isinstance(each.__cause__, ObjectClosed) for each in errors):
+        return ObjectClosed(text)
     is_refused = any(isinstance(each.__cause__, AuthenticationError) for each in errors)
     return LoginRefused(text) if is_refused else Unreachable(text)
 
