@@ -7,6 +7,7 @@ import inspect
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -24,6 +25,7 @@ from object_graphs import (
 )
 
 from comitia.embedded.serialization import SchemaUsage, SerializationError, Serializer
+from comitia.embedded.serialization.stack_room import with_more_frames
 
 values = Serializer(Node)
 
@@ -172,3 +174,23 @@ def test_the_attribute_at_fault_is_named_although_others_lead_back_to_the_object
 def test_endless_bytes_are_refused(data):
     with pytest.raises((ValueError, LookupError)):
         values.unpack(data)
+
+
+def test_more_frames_end_with_their_work_and_on_3_11_concern_only_its_thread():
+    def depth():
+        try:
+            return depth() + 1
+        except RecursionError:
+            return 0
+
+    def work():
+        if depth() <= before:
+            raise RecursionError
+        with ThreadPoolExecutor(1) as other:
+            return other.submit(depth).result()
+
+    before = depth()
+    of_other_thread = with_more_frames(500, work)
+    assert depth() == before
+    if sys.version_info < (3, 12):  # it may abort if a thread is beyond the restored limit
+        assert of_other_thread < sys.getrecursionlimit()
