@@ -168,6 +168,25 @@ class Shop:
 """
 
 
+@pytest.mark.parametrize(
+    "helper",
+    [
+        "@singledispatch\ndef f(x): ...\nf.register(int, lambda x: 19)",
+        "f = ChainMap({1: 19}), UserDict()",
+        "f = defaultdict(lambda: 19)",
+        "f = bytearray([19])",
+        "class Rate(int): ...\nf = Rate(19)",
+        "class Rate:\n    __slots__ = ('value',)\nf = Rate()\nf.value = 19",
+    ],
+)
+def test_a_change_in_a_less_common_kind_of_constant_changes_the_digest(helper):
+    text = f"from collections import *\nfrom functools import *\n{helper}\n"
+    text += "class Shop:\n    def sell(self):\n        return f"
+    kinds = release(text).Shop, release(text).Shop, release(text, ("19", "21")).Shop
+    one, same, other = (dependencies(kind, kind.sell, 1).digest for kind in kinds)
+    assert one == same != other
+
+
 def test_caches_counters_and_the_name_of_the_module_are_no_constants():
     fresh, used = release(CACHING), release(CACHING)
     used.price(100)

@@ -11,6 +11,7 @@ changes, such as a cache or a counter, is no constant, and is left out.
 
 from __future__ import annotations
 
+import array
 import dis
 import enum
 import importlib
@@ -18,12 +19,13 @@ import inspect
 import re
 import sys
 import sysconfig
-from collections import deque
+from collections import ChainMap, UserDict, UserList, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property, partial
 from hashlib import blake2b
 from itertools import pairwise
+from operator import attrgetter, itemgetter
 from types import (
     BuiltinFunctionType,
     CodeType,
@@ -36,11 +38,12 @@ from types import (
 from typing import Any, NamedTuple
 
 from comitia.embedded.decorators import ReplicatedMethod
-from comitia.embedded.record_fields import fields
+from comitia.embedded.record_fields import attributes_of, fields
 
 MAX_DEPTH = 12
 """Constants are compared down to this level of nesting."""
-_SCALARS = (type(None), bool, float, complex, str, bytes, range, slice)
+_SCALARS: tuple[type, ...] = (type(None), bool, float, complex, str, bytes, range, slice)
+_SCALARS += (bytearray, array.array, attrgetter, itemgetter)
 _PRINTABLE = frozenset({"datetime", "decimal", "fractions", "ipaddress", "uuid", "zoneinfo"})
 """The modules whose objects have a `repr` that shows their value."""
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR", "IMPORT_FROM")
@@ -185,9 +188,14 @@ class _Search:
             return _hashed(value.name, inner(value.value))
         if kind is re.Pattern:
             return _hashed(value.pattern, value.flags)
-        if issubclass(kind, dict | MappingProxyType):
+        if issubclass(kind, int | float | str):  # a subclass
+            own = self._is_own(kind.__module__) and self._describe_instance(value, inner, whole)
+            return _hashed(own, *map(inner, value.__getnewargs__()))
+        if kind is defaultdict:
+            return _hashed(inner(value.default_factory), inner(dict(value)))
+        if issubclass(kind, dict | MappingProxyType | ChainMap | UserDict):
             return _hashed("dict", *map(inner, list(value.items())))
-        if issubclass(kind, tuple | list | deque):
+        if issubclass(kind, tuple | list | deque | UserList):
             return _hashed(kind.__name__, *map(inner, list(value)))
         if issubclass(kind, set | frozenset):
             return _hashed("set", *sorted(map(inner, list(value))))
@@ -228,7 +236,8 @@ class _Search:
         if kind is not FunctionType:
             return None
         if not self._is_own(value.__globals__.get("__name__")):
-            return [vars(value).get("__wrapped__", value.__name__)]
+            overloads = vars(value).get("registry")  # of `singledispatch`
+            return [vars(value).get("__wrapped__", value.__name__), overloads]
         self._follow_names(value)
         return [value.__code__, value.__defaults__, value.__kwdefaults__]
 
@@ -283,9 +292,7 @@ class _Search:
     def _describe_instance(self, value: object, inner: Describe, whole: bool) -> str:
         kind: Any = type(value)
         self._add_class(kind)
-        attributes = {name: getattr(value, name, None) for name in fields(kind)}
-        with suppress(AttributeError):
-            attributes |= object.__getattribute__(value, "__dict__")
+        attributes = attributes_of(value)
         if whole:
             return _hashed(kind.__name__, inner(attributes))
         self._namespaces.append(attributes)
