@@ -21,6 +21,7 @@ from comitia.kernel import (
     View,
     replace,
 )
+from comitia.kernel.leases import LeasingReplica
 from comitia.kernel.request import MEMBERS_CHANGED
 from comitia.node.clocks import wall_ms
 from comitia.node.intact_copies import IntactCopies, risk_remedies
@@ -139,17 +140,31 @@ class AdminOperations:
             raise OperationRefused(f"n{self._host.id} is not the leader", REPEAT)
         if id in self.used_ids:
             raise OperationRefused(f"the ID n{id} has been taken since the plan", REPEAT)
-        self._host.links.book.update([AddressEntry(id, address)], wall_ms())
+        # Unstamped: if this leader is deposed, the announcement of the ID's real owner must win.
+        self._host.links.book.merge([AddressEntry(id, address)])
+        epoch = self._host.view.epoch
         try:
             await self.reconfigure(expected.voters, expected.learners | {id}, expected, ())
         except OperationRefused as error:
             if NO_LEARNERS not in str(error):
                 self._restore_entries([id], {})
                 raise
-            if self._host.view.leader is not None:
-                await self.catch_up()  # a quorum answers after it has been sent the book
+            if isinstance(node := self._host.node, LeasingReplica):
+                await self._confirm_leadership(epoch, node.lease_timeout_ms / 1000)
+                self._check_expected(expected)
             return False
         return True
+
+    async def _confirm_leadership(self, epoch: int, lease_s: float) -> None:
+        """Wait until a quorum has followed this leader in `epoch` after the call.
+
+        That quorum has then received the present address book, and passes it to every later leader.
+        Raises OperationRefused.
+        """
+        await asyncio.sleep(lease_s)  # a lease from before the call would answer without a quorum
+        await self.catch_up()
+        if self._host.view.epoch != epoch:
+            raise OperationRefused(f"n{self._host.id} has lost the leadership meanwhile", REPEAT)
 
     def _check_expected(self, expected: Members | None) -> None:
         """Refuse an outdated change before other checks give a misleading reason.
