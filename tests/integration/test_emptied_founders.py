@@ -151,3 +151,14 @@ def test_an_older_cluster_of_the_same_name_with_a_wrong_address_stops_nobody(tmp
             wait(lambda: "different clusters" in sound.logs(), "the wrong call")
             assert sound.status(1).outside is None
             assert sound.client(1).set("lock", "mine", nx=True)
+
+
+def test_a_node_that_was_never_added_stops_no_later_cluster(tmp_path):
+    with running(tmp_path, size=1, spares=1) as cluster:
+        cluster.start(2)
+        wait(lambda: (s := cluster.status(2)) and s.peers[0].connected and s.cluster_id, "n2")
+        lose_disks(cluster, 1)
+        wait(lambda: (s := cluster.status(2)) and s.peers[0].refused, "the refusal of n2")
+        assert not (tmp_path / "n1" / datadir.DISPLACED).exists()
+        await_value(cluster, 1, None)
+        assert cluster.client(1).set("lock", "mine", nx=True)

@@ -18,7 +18,8 @@ disk has taken the place of the one that the survivor misses:
    this cluster's members.  Otherwise these are two networks that use the same names.
 4. *Nobody has vouched for this cluster.*  It was bootstrapped from empty disks, and not by a
    restore or a rescue.  No operator has added a member to it, or declared that it exists.
-5. *The caller still counts.*  It was neither removed nor displaced.
+5. *The caller still counts.*  It was neither removed nor displaced, and its log is not empty, as is
+   that of a node which waits to be added.
 
 The caller has also passed the checks of the cluster's name, its protocol and its certificate.  The
 old members of a restored or rescued cluster fail the check of the name, and condition 4.
@@ -64,6 +65,8 @@ class Caller(NamedTuple):
     """The nodes that it reaches."""
     clock_ahead_ms: int = 0
     """How far its wall clock is ahead of this node's."""
+    has_empty_log: bool = False
+    """False also if the protocol keeps no log."""
 
 
 def is_survivor(caller: Caller, admission: Admission, book: Mapping[NodeId, Whereabouts]) -> bool:
@@ -71,20 +74,26 @@ def is_survivor(caller: Caller, admission: Admission, book: Mapping[NodeId, Wher
     mine, intro = admission.identity, caller.intro
     if not intro.cluster or not intro.settled or intro.cluster == mine.cluster:
         return False
-    missed, own = caller.book.get(caller.wanted), book.get(admission.id)
-    if missed is None or own is None or caller.wanted not in dict(intro.known):
+    if (missed := missed_member(caller, book.get(admission.id))) is None:  # 1
         return False
     # A new machine's clock may be behind, which makes its disk look older than it is.
     created_ms = mine.created_ms + max(0, caller.clock_ahead_ms)
     own_places = {_place(book.get(id)) for id in (admission.id, *dict(mine.known))} - {None}
     its_places = {_place(caller.book.get(id)) for id in (caller.id, *caller.linked)}
     return (
-        (_place(missed) == _place(own) and missed.announced_ms > 0)  # 1
-        and missed.announced_ms < created_ms  # 2
+        missed.announced_ms < created_ms  # 2
         and own_places.isdisjoint(its_places)  # 3
         and _is_unconfirmed(admission)  # 4
-        and (caller.id in caller.book and not intro.displaced)  # 5
+        and (caller.id in caller.book and not intro.displaced and not caller.has_empty_log)  # 5
     )
+
+
+def missed_member(caller: Caller, own: Whereabouts | None) -> Whereabouts | None:
+    """Return the member that `caller` has dialled, if that had announced the place `own`."""
+    missed = caller.book.get(caller.wanted)
+    if missed is None or caller.wanted not in dict(caller.intro.known):
+        return None
+    return missed if _place(missed) == _place(own) and missed.announced_ms > 0 else None
 
 
 def shares_displacement(intro: Introduction, admission: Admission) -> bool:

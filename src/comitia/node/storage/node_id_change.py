@@ -94,7 +94,7 @@ def forget_old_number(
     if identity_in(wal) is not None:
         shutil.rmtree(wal)
     book.unlink(missing_ok=True)
-    return [entry for entry in entries if entry.id != disk_identity.instead_of]
+    return [entry for entry in entries if entry.id not in (disk_identity.instead_of, new_id)]
 
 
 def _move_aside(directory: Path, services: Iterable[str]) -> None:

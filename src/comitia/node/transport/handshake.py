@@ -95,7 +95,8 @@ def caller_of(hello: Handshake, local: Identity, now_ms: int) -> Caller | None:
     if report is None or report.introduction is None or report.linked is None:
         return None  # its version says too little
     book, ahead_ms = whereabouts(hello.addresses), report.now_ms - now_ms
-    return Caller(peer.node, report.introduction, hello.to, book, report.linked, ahead_ms)
+    is_empty = report.last_slot_at_start == report.committed == 0
+    return Caller(peer.node, report.introduction, hello.to, book, report.linked, ahead_ms, is_empty)
 
 
 def objection(handshake: Handshake, local: Identity) -> str | None:

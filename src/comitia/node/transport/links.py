@@ -17,6 +17,7 @@ from typing import Protocol
 
 from comitia.kernel import NodeId
 from comitia.kernel.admission import SourceCluster
+from comitia.kernel.second_cluster import missed_member
 from comitia.node.member_settings import MemberSettings
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.wal_segment import Identity
@@ -571,7 +572,8 @@ class PeerLinks:
             return
         book, admission = handshake.whereabouts(self.book.entries), self.gate.admission
         self.gate.check_caller(caller, book)
-        if (admission.displaced or admission.barred) and caller.wanted in dict(caller.intro.known):
+        is_stopped = admission.displaced or admission.barred
+        if is_stopped and missed_member(caller, book.get(admission.id)) is not None:
             # An operator who asks this node must find the cluster that can replace it.
             known = {caller.wanted, *book}
             self.book.merge(entry for entry in hello.addresses if entry.id not in known)
