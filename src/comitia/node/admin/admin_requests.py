@@ -161,7 +161,8 @@ class AdminOperations:
         That quorum has then received the present address book, and passes it to every later leader.
         Raises OperationRefused.
         """
-        await asyncio.sleep(lease_s)  # a lease from before the call would answer without a quorum
+        # An older lease would answer without a quorum.  The limit lets the request end in time.
+        await asyncio.sleep(min(lease_s, REACH_S))
         await self.catch_up()
         if self._host.view.epoch != epoch:
             raise OperationRefused(f"n{self._host.id} has lost the leadership meanwhile", REPEAT)
