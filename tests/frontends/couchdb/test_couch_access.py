@@ -270,5 +270,6 @@ def test_without_a_password_everybody_administers_but_no_foreign_host_name(tmp_p
 def test_no_other_database_passes_for_one_of_accounts(server: Client) -> None:
     assert server("PUT", "/shop%2F_users").error == (501, "not_implemented")
     server.ok("PUT", "/shop%2F_users", X_Comitia_Import="true")
+    assert server("PUT", "/shop%2F_users").error == (412, "file_exists")
     assert server("PUT", "/shop%2F_users/ann", {"password": "apple"}).error == (403, "forbidden")
     server.ok("DELETE", "/shop%2F_users")

@@ -10,6 +10,7 @@ import pytest
 from couch_views import LIKE_SPIDERMONKEY
 
 from comitia.engine.couchdb.design_check import check_design
+from comitia.engine.couchdb.function_log import Origin
 from comitia.engine.couchdb.sandbox import Sandboxes, Task
 from comitia.wire.couchdb.errors import CouchError
 
@@ -77,6 +78,16 @@ def test_sorting_and_dates_are_couchdbs_in_maps_and_validations(
     design = json.dumps({"f": f"() => {{ throw {{forbidden: {{value: {expression}}}}} }}"}).encode()
     [refusal] = pool.run(Task("validate", design, [b"[]"], path=["f"]))
     assert refusal == [403, "forbidden", {"value": value}]
+
+
+def test_a_date_that_only_quickjs_reads_causes_a_warning(pool: Sandboxes) -> None:
+    dates = {"ruby": "2020-03-04 10:00:00 UTC", "iso": "1970-01-01", "none": "soon"}
+    documents = [{"_id": id, "at": text} for id, text in dates.items()]
+    task = map_task(["doc => emit(Date.parse(doc.at))"], *documents)
+    task.origin = Origin(1, "db", "_design/dates")
+    assert [json.loads(rows)[0][0][0] for rows in pool.run(task)] == [None, 0, None]
+    warnings = pool.log.counts(1, "_design/dates")["views.v0.map"]["warnings"]
+    assert (warnings["count"], warnings["id"]) == (1, "ruby")
 
 
 def test_the_memory_and_the_result_of_a_map_grow_with_its_document(pool: Sandboxes) -> None:

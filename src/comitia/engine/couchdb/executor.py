@@ -27,7 +27,7 @@ from comitia.engine.messages import EngineCommand
 from comitia.extras import install_hint
 from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.wire.couchdb.documents import DESIGN, USERS
-from comitia.wire.couchdb.errors import CouchError, ErrorFields
+from comitia.wire.couchdb.errors import CouchError, ErrorFields, database_exists
 
 SWEEP_ROWS: Final = 1000
 SWEEP_PAGES: Final = 2000
@@ -215,8 +215,7 @@ class CouchExecutor(Executor):
 
     def _create(self, name: str, epoch: str) -> None:
         if self._sql("SELECT 1 FROM dbs WHERE name = ?", (name,)).get:
-            reason = "The database could not be created, the file already exists."
-            raise CouchError(412, "file_exists", reason)
+            raise database_exists()
         row = name, epoch[:EPOCH_DIGITS], m.ADMINS_ONLY
         self._sql("INSERT INTO dbs(name, epoch, security) VALUES (?, ?, ?)", row)
 

@@ -182,14 +182,19 @@
   const DAY = /^[\s,/]*(?:(?:\d+\b|(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)[\s,/]*){3}$/i;
   const DATE_LENGTH = 200;
   const NativeDate = Date, parseLeniently = Date.parse;
-  function parseDate(value) {
-    const text = String(value);
-    if (text.length > DATE_LENGTH) return NaN;  // the patterns would take quadratic time
+  function isDate(text) {
+    if (text.length > DATE_LENGTH) return false;  // the patterns would take quadratic time
     const iso = ISO_DATE.exec(text);
-    if (iso === null) return DAY.test(text.replace(NO_PART_OF_DAY, ' ')) ? parseLeniently(text) : NaN;
+    if (iso === null) return DAY.test(text.replace(NO_PART_OF_DAY, ' '));
     const year = +iso[1], month = +(iso[2] ?? 1), day = +(iso[3] ?? 1);
     const days = new NativeDate(NativeDate.UTC(2000 + year % 400, month, 0)).getUTCDate();
-    return month >= 1 && month <= 12 && day >= 1 && day <= days ? parseLeniently(text) : NaN;
+    return month >= 1 && month <= 12 && day >= 1 && day <= days;
+  }
+  function parseDate(value) {
+    const text = String(value), time = parseLeniently(text);
+    if (Number.isNaN(time) || isDate(text)) return time;
+    note('warnings', `as in CouchDB, this is no date: ${text}`);
+    return NaN;
   }
   for (const pattern of [ISO_DATE, NO_PART_OF_DAY, DAY]) pattern.exec = nativeExec;  // no `RegExp.$1`
 

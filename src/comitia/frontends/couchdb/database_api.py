@@ -14,7 +14,13 @@ from comitia.quorums.survival import smallest_commit_quorum
 from comitia.service.http import HttpResponse
 from comitia.system import random
 from comitia.wire.couchdb.documents import MAX_HISTORY, REPLICATOR, USERS
-from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden, not_implemented
+from comitia.wire.couchdb.errors import (
+    CouchError,
+    bad_request,
+    database_exists,
+    forbidden,
+    not_implemented,
+)
 from comitia.wire.couchdb.json_text import to_json
 from comitia.wire.couchdb.names import DATABASE_NAME, is_named_like_users
 from comitia.wire.couchdb.security import check_security
@@ -47,7 +53,14 @@ async def create(call: Call) -> HttpResponse:
 async def create_named(call: Call, name: str) -> None:
     """Create the database `name`.  Raises CouchError."""
     if is_named_like_users(name) and not call.is_import:  # an import keeps it closed
-        raise not_implemented(f"only {USERS} hashes passwords and hides accounts: use another name")
+        try:
+            await call.hub.database(name)
+        except CouchError as error:
+            if error.status != 404:
+                raise
+            reason = f"only {USERS} hashes passwords and hides accounts: use another name"
+            raise not_implemented(reason) from None
+        raise database_exists()  # many programs create their databases at each start
     await call.hub.execute(m.Create(_checked(name), random.token_hex(16)), [database_key(name)])
 
 

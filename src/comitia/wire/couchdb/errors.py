@@ -56,6 +56,12 @@ def not_found(reason: str = "missing") -> CouchError:
     return CouchError(404, "not_found", reason)
 
 
+def database_exists() -> CouchError:
+    """Return the error for creating a database whose name is taken."""
+    reason = "The database could not be created, the file already exists."
+    return CouchError(412, "file_exists", reason)
+
+
 def no_database() -> CouchError:
     """Return the error for a database that does not exist."""
     return not_found("Database does not exist.")
