@@ -162,3 +162,10 @@ def test_a_node_that_was_never_added_stops_no_later_cluster(tmp_path):
         assert not (tmp_path / "n1" / datadir.DISPLACED).exists()
         await_value(cluster, 1, None)
         assert cluster.client(1).set("lock", "mine", nx=True)
+
+
+def test_an_emptied_member_finds_survivors_that_its_configuration_does_not_list(tmp_path):
+    with grown(tmp_path) as cluster:
+        cluster.signal(1, signal.SIGKILL)
+        lose_disks(cluster, 2)
+        status_shows("data directories of n1, n3", *at(cluster, 2), code=1)

@@ -572,8 +572,9 @@ class PeerLinks:
             return
         book, admission = handshake.whereabouts(self.book.entries), self.gate.admission
         self.gate.check_caller(caller, book)
-        is_stopped = admission.displaced or admission.barred
-        if is_stopped and missed_member(caller, book.get(admission.id)) is not None:
+        if caller.has_empty_log or missed_member(caller, book.get(admission.id)) is None:
+            return
+        if admission.displaced or not admission.identity.cluster:
             # An operator who asks this node must find the cluster that can replace it.
             known = {caller.wanted, *book}
             self.book.merge(entry for entry in hello.addresses if entry.id not in known)
