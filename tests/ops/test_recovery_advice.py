@@ -37,10 +37,9 @@ def health(size=3, empty=(), down=(), leader=1, **fields):
         return NodeStatus(
             cluster="comitia", node=id, version="", role="", epoch=1, leader=leader, last=0,
             committed=0, applied=0, snapshot=0, learners=(), facts={}, doors={},
-            voters=() if id in empty else (*ids,),
             peers=peers, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0, now_ms=0,
             outside=troubles.get(id), troubles={f"n{n}": why for n, why in troubles.items()},
-            **{"protocol": "raft", "led": True} | fields,
+            **{"protocol": "raft", "led": True, "voters": () if id in empty else (*ids,)} | fields,
         )  # fmt: skip
 
     return assess_health({id: status(id) for id in ids if id not in down}, {})
@@ -64,6 +63,7 @@ def rescue(*survivors: int) -> Step:
         ({"empty": [2], "down": [3], "leader": None}, [[Step("start", 3)], [rescue(1, 3)]]),
         ({"empty": [2, 3], "leader": None}, [[rescue(1)]]),
         ({"empty": [2], "leader": None}, []),
+        ({"size": 2, "empty": [1], "leader": None, "voters": (1,)}, []),  # no survivor is known
         ({"empty": [2], "rule": BOTH}, [[rescue(1, 3)]]),
         ({"empty": [3], "rule": BOTH}, [[replace(3)]]),
         ({"size": 4, "empty": [3, 4], "rule": ANY_TWO}, [[replace(3)], [replace(4)]]),

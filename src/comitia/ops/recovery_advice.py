@@ -77,9 +77,9 @@ class RecoveryAdvice:
 
     def remedies(self) -> list[Remedy]:
         """Return the remedies, the best first.  A passing trouble has none."""
-        if not self._reference.voters:
-            return []
         survivors = self._members - self.lost
+        if not self._reference.voters or not survivors:
+            return []  # only a survivor notices a loss, and `reference` has yet to hear from it
         if self.needs_rescue:
             why = "these members cannot be changed" if self._is_fixed else "no quorum has its data"
             return [rescue(why, survivors)]
