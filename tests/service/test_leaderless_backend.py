@@ -287,3 +287,8 @@ def test_a_script_uses_the_register_that_it_names_and_no_other(host: Registry) -
     for call in ("'set', 'other', 1", "'get', 'other'", "'mget', 'k', 'other'", "'dbsize'"):
         assert ask("EVAL", f"return redis.pcall({call})", "1", "k") == UNDECLARED_KEY
     assert list(host.values) == []
+
+
+def test_the_feature_level_is_known_while_the_member_is_still_loading() -> None:
+    registers = CasPaxosRegisters()
+    assert LeaderlessBackend(registers).usable == registers.supported_level

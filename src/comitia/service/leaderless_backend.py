@@ -136,9 +136,11 @@ class LeaderlessBackend(BaseService):
         self._token = 0
         self._last_answer_ms = 0  # the time of the protocol's last answer
         self._expiry_timer = PeriodicTimer(lambda: CHECK_S, self.expire_keys)
+        self._is_attached = False
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
+        self._is_attached = True
         self._expiry_timer.start()
 
     def detach(self) -> None:
@@ -166,7 +168,8 @@ class LeaderlessBackend(BaseService):
 
     @property
     def usable(self) -> int:
-        return self.registers.usable(self.host.peers.common_level)
+        # HELLO and INFO ask while the member is still loading.
+        return self.registers.usable(self.host.peers.common_level if self._is_attached else 0)
 
     def facts(self) -> Mapping[str, str | int]:
         """Return status values by name: the member's ID, and the bytes and requests in flight."""
