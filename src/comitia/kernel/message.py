@@ -25,6 +25,7 @@ if TYPE_CHECKING:
             tag: bool | str | int | None = None,
             kw_only: bool = False,
             array_like: bool = True,
+            omit_defaults: bool = False,
         ) -> None: ...
 
 else:

@@ -45,7 +45,7 @@ from comitia.system.logging import Logger
 from comitia.system.remedy import ASK_STATUS, REPEAT, USE_MAJORITIES, AdvisedError
 
 if TYPE_CHECKING:
-    from comitia.kernel import Protocol
+    from comitia.kernel import Node, Protocol
     from comitia.node.transport.links import PeerLinks
 
 POLL_S = 0.005
@@ -73,6 +73,7 @@ class AdminHost(typing.Protocol):
     """The host, as `AdminOperations` sees it."""
 
     id: NodeId
+    node: Node
     protocol: Protocol
     links: PeerLinks
     applied: Slot
