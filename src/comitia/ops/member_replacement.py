@@ -168,7 +168,9 @@ def plan_replacement(
             remedy(f"if n{member} has only lost its disk", Step("start empty", member)),
         )
     # A change that changes nothing shows that this configuration is committed, and can be changed.
-    change_members(nodes, coordinator.members, coordinator.members, leaving=member)
+    # After its first change, CASPaxos would announce even that one to the lost member, for ever.
+    if coordinator.led or coordinator.epoch == 0:
+        change_members(nodes, coordinator.members, coordinator.members, leaving=member)
     members = {*coordinator.voters, *coordinator.learners}
     if address is None:
         successor = _find_successor(nodes, coordinator, member, successor_id)
