@@ -22,15 +22,15 @@ def at(cluster, id):
 
 
 @contextlib.contextmanager
-def grown(directory, protocol="raft", founders=1):
-    """Yield a cluster that holds a lock, and that has grown so that it survives its founders."""
+def grown(directory, protocol="raft", founders=1, adds=True):
+    """Yield a cluster that holds a lock, and with `adds` has grown to survive its founders."""
     size = 2 * founders + 1
     cluster = Cluster(directory, size, protocol=protocol)
     cluster.ids = cluster.founders = cluster.ids[:founders]
     cluster.start_all()
     try:
         cluster.wait_until_loaded()
-        for id in range(founders + 1, size + 1):
+        for id in range(founders + 1, size + 1) if adds else ():
             cluster.start(id)
             wait(lambda id=id: (s := cluster.status(id)) and s.peers[0].connected, f"n{id}")
             said = comitia("members", "add", f"n{id}", "--yes", *at(cluster, 1))
@@ -66,7 +66,7 @@ def await_value(cluster, id, value):
     wait(has_it, f"the lock at n{id}")
 
 
-@pytest.mark.variants_in_ci("raft")
+@pytest.mark.variants_in_ci("raft", "caspaxos")
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos", "viewstamped", "zab", "caspaxos"])
 def test_a_founder_that_has_served_alone_stops_and_is_replaced(tmp_path, protocol):
     with grown(tmp_path, protocol) as cluster:
@@ -153,8 +153,9 @@ def test_an_older_cluster_of_the_same_name_with_a_wrong_address_stops_nobody(tmp
             assert sound.client(1).set("lock", "mine", nx=True)
 
 
-def test_a_node_that_was_never_added_stops_no_later_cluster(tmp_path):
-    with running(tmp_path, size=1, spares=1) as cluster:
+@pytest.mark.parametrize("protocol", ["raft", "caspaxos"])
+def test_a_node_that_was_never_added_stops_no_later_cluster(tmp_path, protocol):
+    with grown(tmp_path, protocol, adds=False) as cluster:
         cluster.start(2)
         wait(lambda: (s := cluster.status(2)) and s.peers[0].connected and s.cluster_id, "n2")
         lose_disks(cluster, 1)

@@ -72,7 +72,7 @@ def test_a_founder_is_displaced_by_a_survivor(ids, changes):
         pytest.param({"linked": (3,)}, id="reaches the twin of a member"),
         pytest.param({"linked": (1,)}, id="reaches the twin of this node"),
         pytest.param(without_entry(4), id="was removed"),
-        pytest.param({"has_empty_log": True}, id="was never added"),
+        pytest.param({"is_spare": True}, id="was never added"),
         pytest.param({"intro": replace(FIRST, displaced=True)}, id="was displaced"),
         pytest.param({"intro": replace(FIRST, cluster=b"")}, id="has no cluster"),
     ],

@@ -18,8 +18,7 @@ disk has taken the place of the one that the survivor misses:
    this cluster's members.  Otherwise these are two networks that use the same names.
 4. *Nobody has vouched for this cluster.*  It was bootstrapped from empty disks, and not by a
    restore or a rescue.  No operator has added a member to it, or declared that it exists.
-5. *The caller still counts.*  It was neither removed nor displaced, and its log is not empty, as is
-   that of a node which waits to be added.
+5. *The caller still counts.*  It was neither removed nor displaced, and does not wait to be added.
 
 The caller has also passed the checks of the cluster's name, its protocol and its certificate.  The
 old members of a restored or rescued cluster fail the check of the name, and condition 4.
@@ -65,8 +64,8 @@ class Caller(NamedTuple):
     """The nodes that it reaches."""
     clock_ahead_ms: int = 0
     """How far its wall clock is ahead of this node's."""
-    has_empty_log: bool = False
-    """False also if the protocol keeps no log."""
+    is_spare: bool = False
+    """Whether it waits to be added: its log is empty, or it has no log and is not a member."""
 
 
 def is_survivor(caller: Caller, admission: Admission, book: Mapping[NodeId, Whereabouts]) -> bool:
@@ -84,7 +83,7 @@ def is_survivor(caller: Caller, admission: Admission, book: Mapping[NodeId, Wher
         missed.announced_ms < created_ms  # 2
         and own_places.isdisjoint(its_places)  # 3
         and _is_unconfirmed(admission)  # 4
-        and (caller.id in caller.book and not intro.displaced and not caller.has_empty_log)  # 5
+        and (caller.id in caller.book and not intro.displaced and not caller.is_spare)  # 5
     )
 
 

@@ -116,6 +116,7 @@ class NodeState(LinkOwner):
             stuck=self.backlog.stuck,
             stalled=tuple(self.application.stalls.reports.values()),
             knows_quorum_rules=True,
+            is_member=self.is_member(self.id),
         )
 
     def required_level(self) -> int:

@@ -95,8 +95,11 @@ def caller_of(hello: Handshake, local: Identity, now_ms: int) -> Caller | None:
     if report is None or report.introduction is None or report.linked is None:
         return None  # its version says too little
     book, ahead_ms = whereabouts(hello.addresses), report.now_ms - now_ms
-    is_empty = report.last_slot_at_start == report.committed == 0
-    return Caller(peer.node, report.introduction, hello.to, book, report.linked, ahead_ms, is_empty)
+    if report.last_slot_at_start is None:  # the protocol keeps no log
+        is_spare = not report.is_member
+    else:
+        is_spare = report.last_slot_at_start == report.committed == 0
+    return Caller(peer.node, report.introduction, hello.to, book, report.linked, ahead_ms, is_spare)
 
 
 def objection(handshake: Handshake, local: Identity) -> str | None:

@@ -572,7 +572,7 @@ class PeerLinks:
             return
         book, admission = handshake.whereabouts(self.book.entries), self.gate.admission
         self.gate.check_caller(caller, book)
-        if caller.has_empty_log or missed_member(caller, book.get(admission.id)) is None:
+        if caller.is_spare or missed_member(caller, book.get(admission.id)) is None:
             return
         if admission.displaced or not admission.identity.cluster:
             # An operator who asks this node must find the cluster that can replace it.

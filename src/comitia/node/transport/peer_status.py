@@ -90,6 +90,8 @@ class PeerReport(Record):
     """The services that cannot apply their commands at the sender."""
     knows_quorum_rules: bool = False
     """False from a version that only counts majorities: see `comitia.node.quorum_support`."""
+    is_member: bool = True
+    """Whether the sender counts itself among the voters or the learners."""
 
     def serves(self, service: str) -> bool:
         """Return whether `service` is neither damaged nor stalled at the sender."""
