@@ -48,7 +48,7 @@ BACKGROUND = {
     "zookeeper": {"background", "ensemble_config", "monitoring"},
     "etcd": {"background", "compactor", "monitoring"},
     "sql": {"background", "peer_channel"},
-    "couchdb": {"background", "background_indexing"},
+    "couchdb": {"background", "background_indexing", "rebuilds"},
 }
 
 
