@@ -6,14 +6,16 @@ import asyncio
 
 from comitia.cluster_sim.embedded_program import CALL_TIMEOUTS_S, EmbeddedProgram
 from comitia.cluster_sim.lasting_links import LastingInjection
-from comitia.node.storage.compaction import RETRY_S
 
 FAILING = 0.25
 """The share of the new versions whose upgrade fails, so that they are rolled back."""
 READY_S, POLL_S = 4.0, 0.2
 """How long a deploy waits for the previous one to take effect, and how often it looks."""
-QUIET_S = RETRY_S + 2
-"""Members have a snapshot this long after the last command, even if an earlier one has failed."""
+QUIET_S = 12.0
+"""Members have a snapshot this long after the last command, even if an earlier one has failed.
+
+This exceeds every value that a seed draws for the `RETRY_S` of compaction.
+"""
 
 
 class DeployInjection(LastingInjection):
