@@ -128,11 +128,13 @@ def lost_disk(case):
     return scenario
 
 
+@pytest.mark.variants_in_ci("redis", "sql")
 @cases("redis", "redis on disk", "zookeeper", "sql", "couchdb")
 def test_a_lost_disk_is_replaced_without_the_damaged_service(simulated, lasting_damage, case):
     run(simulated, lost_disk(case), case)
 
 
+@pytest.mark.variants_in_ci("raft")
 @every_log
 def test_every_protocol_sends_a_snapshot_without_a_service(simulated, lasting_damage, protocol):
     run(simulated, lost_disk(ETCD), protocol=protocol)

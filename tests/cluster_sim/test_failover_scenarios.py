@@ -15,6 +15,7 @@ from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.variants_in_ci("raft", "zab")
 @every_log
 def test_leaders_that_are_killed_again_and_again_lose_no_acknowledged_write(
     simulated, protocol: str
@@ -29,6 +30,7 @@ def test_leaders_that_are_killed_again_and_again_lose_no_acknowledged_write(
     simulated(scenario, protocol=protocol, service="redis", seeds=1)
 
 
+@pytest.mark.variants_in_ci("raft")
 @every_log
 @pytest.mark.parametrize("faults", ["blackout", "pause"])
 def test_blackouts_and_pauses_lose_no_acknowledged_write(simulated, protocol, faults) -> None:

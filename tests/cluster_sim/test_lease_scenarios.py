@@ -19,6 +19,7 @@ from comitia.system import time
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.variants_in_ci("raft", "viewstamped")
 @every_log
 @pytest.mark.parametrize("survivor_leads", [True, False])
 def test_a_lease_outlasts_a_lost_majority_and_ends_when_its_owner_is_gone(

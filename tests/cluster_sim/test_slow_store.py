@@ -14,6 +14,7 @@ pytestmark = pytest.mark.slow
 SCRIPT = b"for i = 1, 40 do redis.call('INCR', 'cold' .. i) end"
 
 
+@pytest.mark.variants_in_ci(0.7, 4.0)
 @pytest.mark.parametrize(
     ("read_s", "command", "stalls"),
     [

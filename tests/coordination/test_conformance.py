@@ -148,6 +148,7 @@ def test_candidates_wait_for_servers_that_are_not_there_at_their_start(
             session.close()
 
 
+@pytest.mark.variants_in_ci("comitia", "redis")
 def test_who_is_cut_off_knows_it_before_anybody_else_has_the_lock(
     servers: Servers, connect: Connect
 ) -> None:
@@ -194,6 +195,7 @@ def test_a_clock_that_jumps_takes_no_lock_away_and_leaves_none_behind(
         servers.clock("+0")
 
 
+@pytest.mark.variants_in_ci("comitia")
 def test_servers_that_are_killed_take_no_lock_from_its_holder_unnoticed(
     servers: Servers, connect: Connect
 ) -> None:

@@ -13,7 +13,7 @@ from comitia.explorer.session import Action, Scenario, Session
 
 __all__ = ["address", "browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
-pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium")]
+pytestmark = [pytest.mark.campaign, pytest.mark.peer("chromium")]
 
 PRESS = """([key, code]) =>
     document.body.dispatchEvent(new KeyboardEvent('keydown', {key, code, bubbles: true}))"""

@@ -12,7 +12,7 @@ from comitia.history.trace import Header, TraceEvent, write_trace
 
 __all__ = ["address", "browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
-pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium")]
+pytestmark = [pytest.mark.campaign, pytest.mark.peer("chromium")]
 
 
 def test_a_quiet_protocol_opens_with_a_write_and_says_what_it_is_until_something_is_done(

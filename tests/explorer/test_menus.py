@@ -12,7 +12,7 @@ from comitia.explorer.lessons import LESSONS
 
 __all__ = ["address", "browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
-pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium")]
+pytestmark = [pytest.mark.campaign, pytest.mark.peer("chromium")]
 
 OFFERED = """async ([scenario, actions, at]) => {
     const {nodeActions, linkActions} = await import('actions')

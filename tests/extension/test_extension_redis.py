@@ -150,6 +150,7 @@ def clients_of_three_members(seed: int):
     }
 
 
+@pytest.mark.variants_in_ci(0, 1, 2)
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(s, marks=pytest.mark.slow) for s in range(2, 8))]
 )

@@ -98,7 +98,7 @@ class Gated(Cluster):
         self.gateway.wait_until_served()
 
 
-@pytest.mark.variants_in_ci("signatures", "all")
+@pytest.mark.variants_in_ci("all")
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs", "macs,tentative=true"])
 @pytest.mark.parametrize("attacks", ["false-replies,equivocate", "false-replies,silence", "all"])

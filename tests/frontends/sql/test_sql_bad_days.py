@@ -152,6 +152,7 @@ async def test_the_kept_claim_of_a_dead_leader_does_not_last_for_its_lease(
         assert await db.rows("SELECT * FROM t") == [(1,)]
 
 
+@pytest.mark.campaign
 async def test_a_member_that_restarts_without_a_majority_serves_stale_reads(tmp_path: Path) -> None:
     async with sql_cluster(tmp_path) as cluster:
         await cluster.client().script("CREATE TABLE t AS SELECT 7 AS x; SELECT 1")

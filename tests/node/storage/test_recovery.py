@@ -163,6 +163,7 @@ def changed(values: Values, rng: random.Random) -> Values:
     return term, log, registers, other
 
 
+@pytest.mark.variants_in_ci(0, 1, 2, 3, 4)
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 20))]

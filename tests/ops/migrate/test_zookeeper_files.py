@@ -135,6 +135,7 @@ def read(path: Path, logs: Path | None = None):
     return nodes
 
 
+@pytest.mark.campaign
 def test_a_data_directory_moves_with_acls_versions_counters_zxids_and_times(
     left, node, move
 ) -> None:

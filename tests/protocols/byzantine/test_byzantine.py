@@ -64,7 +64,7 @@ def test_more_than_3m_generals_cope_with_one_traitor(n: int, traitor: int) -> No
     assert exhaust(OralGeneral, n, 1, {traitor}).broken == ""
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.parametrize("traitors", [{1, 7}, {6, 7}])
 def test_seven_generals_cope_with_two_traitors(traitors: set[int]) -> None:
     found = exhaust(OralGeneral, 7, 2, traitors)

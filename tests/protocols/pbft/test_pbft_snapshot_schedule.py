@@ -57,7 +57,7 @@ def test_logs_end_although_hosts_are_not_equally_fast() -> None:
     assert hosts.more(40) <= 25
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 @pytest.mark.parametrize("speeds", [(1, 1, 1, 1), (1, 2, 3, 5), (3, 12, 6, 9), (1, 9, 9, 9)])
 def test_logs_end_however_fast_hosts_are(speeds: tuple[int, ...]) -> None:
     hosts = Hosts(*speeds)
