@@ -113,4 +113,5 @@ if __name__ == "__main__":
 
     subprocess.Popen, ServerMember.open = TroubledPopen, open_with_trouble
     file_checks.RETRY_S = file_checks.INTERVAL_S = 5.0
+    file_checks.PAUSE_FACTOR = 0  # a pass that has waited for a hung engine must not delay the next
     main()
