@@ -22,7 +22,7 @@ UNSEEN_CHANGES = 2
 
 
 class Outcome(Enum):
-    """What an operator knows when a command has ended."""
+    """The outcome of a command, as its operator knows it."""
 
     DONE = "done"
     REFUSED = "refused"

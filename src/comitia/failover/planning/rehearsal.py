@@ -23,7 +23,7 @@ class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
     remarks: tuple[str, ...] = ()
     """Limits that the operator has chosen, and why other servers are left out."""
     condition: str = ""
-    """What must happen before the controllers would begin; empty if they would begin at once."""
+    """The condition that the controllers await before they begin; empty if they begin at once."""
 
 
 def rehearse(now: Planner) -> Rehearsal:
