@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from comitia.failover.machine import TopologyMachine
 from comitia.failover.model.checking import CONTROLLER, perform, planner_for, settle
 from comitia.failover.model.world import World, position
 from comitia.failover.planning.actions import Demote, Evict, Fence, Follow, Rebuild, Restart
@@ -782,7 +783,35 @@ def test_a_replica_with_a_gap_is_stopped_and_stays_no_candidate_until_it_has_oth
     assert "db1" in group.settle().members and not group.alarms()
 
 
-def test_mysql_keeps_its_id_while_the_floor_hides_whether_it_has_skipped():
+@pytest.mark.parametrize("switches", [0, 1])
+def test_a_gap_on_mysql_shows_with_the_first_later_write_whatever_the_floor_is(switches):
+    group = Group(mariadb=False)
+    for _ in range(2):
+        group.write("db2", "db3")
+    group.kill("db1")
+    group.settle()
+    for _ in range(2):
+        group.write(*group.topology.members)
+    for _ in range(switches):
+        group.step(group.planner().switch(*group.topology.members))
+        group.settle()
+    primary = group.topology.primary
+    group.topology = replace(group.topology, floor=(group.world.observe(primary).logged,))
+    world = group.world.restore("db1", 1).connect_by_hand("db1", primary)
+    group.world = world.receive("db1").receive("db1").apply("db1").kill("db1").start("db1")
+    group.topology = replace(group.topology, rebuildable=())
+    assert "db1" not in group.settle().members and group.world.server("db1").marked
+
+
+def test_the_digest_of_the_controllers_does_not_depend_on_terms():
+    new, old, topology = TopologyMachine(), TopologyMachine(), Group(mariadb=False).topology
+    new.state.topology, old.state.topology = topology, replace(topology, terms=())
+    assert topology.terms and new.digest() == old.digest()
+    old.restore(new.snapshot())
+    assert old.state.topology == topology
+
+
+def test_mysql_keeps_its_id_while_the_floor_of_older_controllers_hides_whether_it_has_skipped():
     group = Group(mariadb=False)
     for _ in range(2):
         group.write("db2", "db3")
@@ -790,7 +819,8 @@ def test_mysql_keeps_its_id_while_the_floor_hides_whether_it_has_skipped():
     primary = group.settle().primary
     for _ in range(2):
         group.write(*group.topology.members)
-    group.topology = replace(group.topology, floor=(group.world.observe(primary).logged,))
+    floor = (group.world.observe(primary).logged,)
+    group.topology = replace(group.topology, floor=floor, terms=())
     world = group.world.restore("db1", 1).connect_by_hand("db1", primary)
     group.world = world.receive("db1").receive("db1").apply("db1")
     fetched = {"managed": False, "binary_log": BinaryLog(fetched=position(((primary, 1),)))}

@@ -216,13 +216,19 @@ class TopologyMachine:
         self.state.votes.pop(origin, None)
 
     def digest(self) -> bytes:
-        return blake2b(b"".join(self.snapshot()), digest_size=32).digest()
+        topology = msgspec.structs.asdict(self.state.topology)
+        del topology["terms"]  # a snapshot from an older controller lacks them
+        fields = self._fields() | {"topology": topology}
+        return blake2b(msgspec.json.encode(fields), digest_size=32).digest()
 
     def snapshot(self) -> Iterator[bytes]:
+        return iter([msgspec.json.encode(self._fields())])
+
+    def _fields(self) -> dict[str, object]:
         fields = msgspec.structs.asdict(self.state)
         if self.level < INVENTORY_LEVEL:  # older controllers must compute the same digest
             del fields["level"], fields["servers"], fields["schedule"], fields["limits"]
-        return iter([msgspec.json.encode(fields)])
+        return fields
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.state = msgspec.json.decode(b"".join(chunks), type=State)

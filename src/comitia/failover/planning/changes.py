@@ -231,6 +231,7 @@ class Changes(Situation):
             crash=found.crash,
             ack_set=self.ack_set_for(name),
             floor=(found.logged,),
+            terms=self.terms_with(found),
             bypassed=found.bypassed,
             protected=True,
             change=self.advanced(change, "promote"),

@@ -90,6 +90,7 @@ class Planner(Promotion):
             boot=found.boot,
             crash=found.crash,
             floor=(found.logged,),
+            terms=self.terms_with(found),
         )
 
     def _close_unlogged(self) -> Plan | None:

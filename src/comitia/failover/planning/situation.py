@@ -12,10 +12,19 @@ from comitia.failover.planning.actions import Decision, Plan
 from comitia.failover.planning.gaps import mariadb_gap, mysql_gap
 from comitia.failover.planning.observation import Observation, Survey
 from comitia.failover.planning.position import Position
-from comitia.failover.planning.topology import UNLOGGED, Change, Member, Policy, Role, Topology
+from comitia.failover.planning.topology import (
+    UNLOGGED,
+    Change,
+    Member,
+    Policy,
+    Role,
+    Term,
+    Topology,
+)
 
 ACK_SET_SIZE = 2
 """A failover needs every member, so each further one would make it less likely to be possible."""
+TERMS_KEPT = 8
 
 
 class Situation:
@@ -143,8 +152,21 @@ class Situation:
             return mariadb_gap(found, primary.logged, primary.binary_log.listed)
         # Only the floor's first part is a position that the primary has had.
         gap = mysql_gap(found, primary.origin, (*floor[:1], primary.executed))
+        for term in self._terms_in(primary):
+            gap |= mysql_gap(found, term.origin, (term.began,))
         purged = found.held.lacking(primary.purged) if self.receives(name) else []
         return gap | Position.of(each for each in purged if not each.written_by(primary.origin))
+
+    def _terms_in(self, primary: Observation) -> list[Term]:
+        """Return the terms that no forced promotion has removed from the history."""
+        return [each for each in self.topology.terms if primary.logged.covers(each.began)]
+
+    def terms_with(self, new: Observation) -> tuple[Term, ...]:
+        """Return `Topology.terms` for the new primary `new`."""
+        if new.truncates:
+            return ()  # MariaDB numbers the transactions of all origins in one sequence
+        terms = dict.fromkeys((*self._terms_in(new), Term(new.origin, new.logged)))
+        return tuple(terms)[-TERMS_KEPT:]
 
     def gap(self, name: str) -> str:
         """Return which transactions `name` lacks, although it has later ones; empty if none."""

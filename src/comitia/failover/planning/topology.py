@@ -40,6 +40,14 @@ class Member(msgspec.Struct, frozen=True):
     """
 
 
+class Term(msgspec.Struct, frozen=True):
+    """The time of one MySQL server as the primary."""
+
+    origin: str
+    began: Position
+    """Its position at its promotion.  A replica with a later write of `origin` must cover it."""
+
+
 class Change(msgspec.Struct, frozen=True, kw_only=True):
     """A change of the primary that is in progress.
 
@@ -86,6 +94,8 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True):
     """A server to switch to as soon as it has caught up."""
     failovers: tuple[tuple[Cause, int], ...] = ()
     """The time of the last automatic failover for each cause."""
+    terms: tuple[Term, ...] = ()
+    """The last ones, which order the GTIDs of different origins.  Older controllers drop them."""
 
     @property
     def members(self) -> tuple[str, ...]:
