@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -24,9 +24,7 @@ from comitia.machines.state_machine import StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
-from comitia.protocols.pbft.state import VOTE_PREFIX
-
-R = TypeVar("R", bound=Record)
+from comitia.protocols.pbft.state import VOTE_PREFIX, decode_canonical
 
 MAX_SESSIONS = 500
 """The most sessions in one vote."""
@@ -56,20 +54,6 @@ def encode_vote(vote: ReplicaVote) -> bytes:
 def decode_vote(operation: bytes) -> ReplicaVote | None:
     """Return the vote in `operation`, or None if it holds none."""
     return decode_canonical(operation, VOTE_PREFIX, ReplicaVote)
-
-
-def decode_canonical(operation: bytes, prefix: bytes, kind: type[R]) -> R | None:
-    """Return the record after `prefix`, or None unless a correct replica would encode it so.
-
-    Deeply nested extra fields would decode or not, depending on the depth of a replica's stack.
-    """
-    if not operation.startswith(prefix):
-        return None
-    try:
-        record = msgspec.msgpack.decode(operation.removeprefix(prefix), type=kind)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
-        return None
-    return record if prefix + msgspec.msgpack.encode(record) == operation else None
 
 
 def apply_vote(machine: StateMachine, vote: ReplicaVote) -> None:

@@ -309,7 +309,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "checkpoints do not cover who has asked for what",
             R.send_checkpoint,
-            "digest(self.executed)",
+            "digest(self.executed.signed_form)",
             "digest(self.executed.history)",
         ),
         test_who_has_forgotten_which_requests_were_executed_has_another_state,

@@ -17,7 +17,6 @@ from comitia.bft.objects.impure_calls import impure_calls
 from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine, log
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.bft.replica_service import ReplicaService
-from comitia.bft.replica_votes import decode_canonical
 from comitia.kernel import NodeId, Propose, Record, Request, Slot
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.reply import Reply
@@ -25,7 +24,7 @@ from comitia.machines.state_machine import Command, OnReplies, StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
-from comitia.protocols.pbft.state import VOTE_PREFIX, Permits
+from comitia.protocols.pbft.state import VOTE_PREFIX, Permits, decode_canonical
 from comitia.system import seams
 
 VERSION_PREFIX = VOTE_PREFIX + b"\xc1version"

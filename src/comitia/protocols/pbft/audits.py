@@ -131,7 +131,7 @@ class Audits(Section):
         self.snapshot_first_ticks = above(self.snapshot_first_ticks, state.slot)
         self.snapshot_ticks = max(self.ticks - first_tick - 1, 0)
         if self.audits:
-            attestation = self.attest("state", state.slot, state, content)
+            attestation = self.attest("state", state.slot, state.signed_form, content)
             out.broadcast(sorted({self.id, *self.auditing_peers}), attestation)
 
     @received(Attestation)

@@ -15,7 +15,6 @@ from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import (
     AUDIT_MARKER,
     above,
-    execute,
     is_internal,
 )
 from comitia.protocols.pbft.verifier import FALSE_CHECKPOINT
@@ -40,13 +39,16 @@ class Checkpoints(Section):
         Answer the reads that waited for this batch, and take a checkpoint if one is due.
         """
         slot = self.executed.slot
-        executed, new_requests = execute(self.executed, committed.batch)
-        self.adopt(self.with_wishes(executed, new_requests))
+        executed, new_requests, enacted = self.execute_next(committed.batch)
+        self.adopt(executed)
         for request in new_requests:
             if request.operation:
                 slot += 1
                 if slot > self.snapshot:
-                    out.deliver(slot, b"" if is_internal(request.operation) else request.operation)
+                    internal = enacted if slot == executed.slot else b""
+                    out.deliver(
+                        slot, internal if is_internal(request.operation) else request.operation
+                    )
             elif request.client == self.id:
                 self.answer_reads_after_no_op(request.timestamp, slot, out)
         self.forget_executed({request.client for request in new_requests})
@@ -122,8 +124,7 @@ class Checkpoints(Section):
             self.base.slot
         )
         for committed in self.archive:
-            executed, new_requests = execute(self.executed, committed.batch)
-            self.adopt(self.with_wishes(executed, new_requests))
+            self.adopt(self.execute_next(committed.batch)[0])
             if self.is_checkpoint_due():
                 self.executed = replace(self.executed, unchecked=0)
                 self.record_due_snapshot()
@@ -148,7 +149,7 @@ class Checkpoints(Section):
         sequence = self.executed.sequence
         if sequence <= self.low:
             return  # executed again after a restart
-        checkpoint = self.signed(Checkpoint(sequence, digest(self.executed), self.id))
+        checkpoint = self.signed(Checkpoint(sequence, digest(self.executed.signed_form), self.id))
         out.broadcast(self.members, checkpoint)
 
     @received(Checkpoint)

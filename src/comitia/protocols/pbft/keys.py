@@ -22,6 +22,7 @@ from comitia.kernel import NodeId, Record, replace
 from comitia.protocols.pbft.messages import S
 
 SIGNATURE_BYTES = 64
+FINGERPRINT_BYTES = 8
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 
@@ -39,6 +40,10 @@ def signed(message: S, keys: Keys, cluster: str, epoch: int) -> S:
 
 class Keys(Protocol):
     """One replica's private key and the public keys of all; an immutable value."""
+
+    @property
+    def public(self) -> tuple[tuple[NodeId, bytes], ...]:
+        """The known public keys, by ID."""
 
     def sign(self, statement: bytes) -> bytes:
         """Sign as the replica that owns these keys."""
@@ -122,6 +127,12 @@ class Ed25519(Record):
 def public_key(seed: bytes) -> bytes:
     """Return the public key that belongs to the private key `seed`."""
     return bytes(_signing_key(seed).verify_key)
+
+
+@lru_cache(maxsize=1 << 12)
+def fingerprint(id: NodeId, key: bytes) -> bytes:
+    """Return a short digest of a participant's key, by which replicas tell which keys they have."""
+    return blake2b(_encode((id, key)), digest_size=FINGERPRINT_BYTES).digest()
 
 
 def _digest(statement: bytes) -> bytes:

@@ -2,7 +2,8 @@
 
 A member whose operator asks for a change submits a *wish*, a request for that change.  The change
 takes effect when f + 1 members have wished for it, which includes at least one correct member.  So
-neither a Byzantine node nor an attacker who controls one machine can choose the members.
+neither a Byzantine node nor an attacker who controls one machine can choose the members.  Once
+the owners have adopted a record, wishes count no more: see `approvals.py`.
 
 The batch that completes a change is the last batch of the old configuration, and every replica
 takes a checkpoint there.  The executed batches determine the members, so a replica that executes
@@ -33,16 +34,24 @@ from comitia.protocols.pbft.messages import (
     digest,
 )
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import LOST_DISK_REFUSAL, MEMBERSHIP_PREFIX, VIEWS_PER_EPOCH
+from comitia.protocols.pbft.state import (
+    LOST_DISK_REFUSAL,
+    MEMBERSHIP_PREFIX,
+    VIEWS_PER_EPOCH,
+    decode_canonical,
+)
 
 CHANGE_TIMEOUT_MS = 10_000
 """The timeout for new members to catch up, and then for other members to agree."""
 MAX_NONMEMBERS = 64
 """The most non-members ("guests") whose progress a replica records."""
+RECORD_REFUSAL = (
+    "the record names the replicas: each owner approves a change at its own replica, with "
+    "`comitia record approve`"
+)
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Wish).decode
 
 
 def encode_wish(wish: Wish) -> bytes:
@@ -54,14 +63,7 @@ def decode_wish(operation: bytes) -> Wish | None:
     """Decode the request for a membership change in `operation`; None if it is any other
     operation.
     """
-    try:
-        return (
-            _decode(operation.removeprefix(MEMBERSHIP_PREFIX))
-            if operation.startswith(MEMBERSHIP_PREFIX)
-            else None
-        )
-    except msgspec.MsgspecError:
-        return None
+    return decode_canonical(operation, MEMBERSHIP_PREFIX, Wish)
 
 
 @old_members("cold", "hear_of_member", "see_change_through")
@@ -169,13 +171,15 @@ class Membership(Section):
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
             out.refuse(request, LOST_DISK_REFUSAL)
+        elif self.record is not None:
+            out.refuse(request, RECORD_REFUSAL)
         elif request.learners:
             out.refuse(request, "PBFT has no learners: add it as a voter")
         elif not request.voters or min(request.voters) < 1:
             out.refuse(request, "a cluster needs members, with numbers from 1")
         elif without_key:
             out.refuse(request, f"n{self.id} has no key of n{without_key[0]}")
-        elif self.reconfigure is not None:
+        elif self.reconfigure is not None or self.approval is not None:
             out.refuse(request, "a change of membership is under way")
         else:
             self.reconfigure, self.requested_change = request, None
@@ -198,6 +202,9 @@ class Membership(Section):
             ):  # then the removed members may be stopped
                 self.end_change(out)
                 out.answer(request, None)
+        elif self.record is not None:
+            self.end_change(out)
+            out.refuse(request, RECORD_REFUSAL)
         elif self.requested_change is None:
             if request.expected not in (None, Members.of(self.members)):
                 self.end_change(out)  # the wish would name an epoch that the operator never saw

@@ -13,6 +13,7 @@ from typing import Literal, TypeVar
 import msgspec
 
 from comitia.kernel import Message, NodeId, Record, Request
+from comitia.protocols.pbft.record import ClusterRecord
 
 Digest = bytes
 Key = tuple[NodeId, int]
@@ -172,6 +173,14 @@ class Executed(Record):
     unchecked: int = 0
     """The size of the batches since the last checkpoint, in bytes."""
     configuration: Configuration = Configuration()
+    record: ClusterRecord | None = None
+    """None until the owners have adopted a record."""
+
+    @property
+    def signed_form(self) -> tuple[object, ...]:
+        """The fields that digests cover.  Without a record, they are those of older versions."""
+        fields = msgspec.structs.astuple(self)
+        return fields[:-1] if self.record is None else fields
 
 
 class Checkpoint(Message):
@@ -266,7 +275,8 @@ class Wish(Record):
     """A member's request to change the membership to `members`.  `epoch` is the number of the
     configuration to be replaced.
 
-    If `members` is empty, it withdraws the member's earlier request.
+    If `members` is empty, it withdraws the member's earlier request.  It may then ask for the first
+    record instead: see `approvals.py`.
     """
 
     epoch: int
@@ -396,6 +406,8 @@ class Status(Message):
     """Whether the sender has lost its disk, and with it the record of its votes."""
     audits: bool = False
     """Whether the sender takes `Attestation` and `Exhibit`, which older versions cannot decode."""
+    client_keys: bytes | None = None
+    """Without a record: the fingerprints of the client keys that the sender has, if it says."""
 
 
 class CatchUp(Message):

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from comitia._deprecated.members import old_attributes
 from comitia.kernel import Clients, Message, NodeId, Out, Request
+from comitia.protocols.pbft.approvals import Approvals
 from comitia.protocols.pbft.audits import Audits
 from comitia.protocols.pbft.authenticators import Authenticators
 from comitia.protocols.pbft.checkpoints import Checkpoints
@@ -24,6 +25,7 @@ from comitia.protocols.pbft.messages import (
 )
 from comitia.protocols.pbft.normal_case import NormalCase
 from comitia.protocols.pbft.read_only import ReadOnlyRequests
+from comitia.protocols.pbft.record import Approve
 from comitia.protocols.pbft.requests import Requests
 from comitia.protocols.pbft.retransmission import CatchingUp
 from comitia.protocols.pbft.state_transfer import StateTransfer
@@ -49,6 +51,7 @@ class PbftReplica(
     CatchingUp,
     Rejoining,
     Membership,
+    Approvals,
     Authenticators,
     AcknowledgedViewChanges,
     Successions,
@@ -95,6 +98,8 @@ class PbftReplica(
             self.on_read_only(request, out)
         elif isinstance(request, Clients):
             self.admit(request.keys)
+        elif isinstance(request, Approve):
+            self.on_approve(request, out)
         elif isinstance(request, Dispute):
             self.on_dispute(request)
         else:
@@ -104,6 +109,7 @@ class PbftReplica(
         self.finish_recovery_if_ready()
         self.answer_read_only(out)
         self.advance_membership_change(out)
+        self.advance_approvals(out)
         self.send_requests(out)
         self.order(out)
         self.update_view_change_timer(out)

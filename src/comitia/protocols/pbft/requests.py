@@ -4,6 +4,10 @@ A replica acts as the client for the commands proposed on its own node: it signs
 sends it to all replicas.  Every replica that knows of a request waits for its execution, but not
 for ever.
 
+Without a record, each replica takes the clients' keys from a file of its own.  A request whose key
+too many replicas lack can never commit, and would make the others replace one primary after the
+other.  So replicas tell each other their keys, and neither order nor await such a request.
+
 **Differs** from the paper in that all replicas receive a request at first, not only the primary: if
 the primary is dead, the others have already begun to wait.
 """
@@ -12,7 +16,8 @@ from __future__ import annotations
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import BYTES_A_MS, MAX_READS, NodeId, Out, Propose, Read, received
-from comitia.protocols.pbft.messages import PROOF_BYTES, ClientRequest, size_of
+from comitia.protocols.pbft.keys import fingerprint
+from comitia.protocols.pbft.messages import PROOF_BYTES, ClientRequest, Status, size_of
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import (
     CLIENT_WINDOW,
@@ -26,6 +31,8 @@ COUNTER_BITS = 40
 """A timestamp holds the replica's number of starts above a counter of this many bits."""
 RECENT_TICKS = 5
 """A replica counts as running for this many ticks after its last STATUS."""
+MAX_REPORT_BYTES = 1 << 17
+"""A longer report of client keys is ignored, since every request searches it."""
 
 
 @old_members("ask_for", "be_patient", "begin_life", "is_open", "patience")
@@ -111,11 +118,32 @@ class Requests(Section):
     def on_client_request(self, src: NodeId, message: ClientRequest, out: Out) -> None:
         if (message.client, message.timestamp) in self.waiting or not self.is_signed(message):
             return
+        if not self.may_commit(message.client):
+            return
         if self.is_unexecuted(message) and size_of(message) < LARGEST_BATCH - PROOF_BYTES:
             client_in_flight = sum(client == message.client for client, _ in self.waiting)
             # a window each for the client's current and previous process
             if client_in_flight < 2 * CLIENT_WINDOW:
                 self.wait_for(message)
+
+    def may_commit(self, client: NodeId) -> bool:
+        """May a quorum have the key of `client`?  Denying that takes more than f replicas."""
+        if client > 0 or self.record is not None or not (key := self.keys.public_of(client)):
+            return True
+        own, reports = fingerprint(client, key), self.client_key_reports
+        lacking = sum(own not in reports.get(id, own) for id in self.others)
+        return len(self.members) - lacking >= self.quorum
+
+    def record_client_keys(self, src: NodeId, message: Status) -> None:
+        report = message.client_keys
+        if report is None or len(report) > MAX_REPORT_BYTES or src not in self.members:
+            return
+        if report == self.client_key_reports.get(src):
+            return
+        self.client_key_reports = self.client_key_reports.set(src, report)
+        for key in [key for key in self.waiting if not self.may_commit(key[0])]:
+            self.waiting = self.waiting.delete(key)
+        self.queue = tuple(request for request in self.queue if self.may_commit(request.client))
 
     def wait_for(self, request: ClientRequest) -> None:
         self.arrivals += 1

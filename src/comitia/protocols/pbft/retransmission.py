@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import BYTES_A_MS, NodeId, Out, fired, received
+from comitia.protocols.pbft.keys import fingerprint
 from comitia.protocols.pbft.messages import (
     CatchUp,
     Committed,
@@ -33,6 +34,8 @@ MAX_RESENT_REQUESTS = 16
 """The most requests resent at once, the oldest first: many may wait in a view change."""
 SAVED_TICKS = 10
 """The ticks between repeated SAVEDs, for replicas that cannot yet prove their snapshots."""
+KEYS_PER_TICK = 128
+"""A replica with more client keys than this reports them less often."""
 MAX_BACKOFF_DOUBLINGS = 6
 """Limits the growth of the pause between two copies of a VIEW-CHANGE."""
 
@@ -89,7 +92,17 @@ class CatchingUp(Section):
             self.source,
             self.forgotten,
             self.audits,
+            self.client_key_report(),
         )
+
+    def client_key_report(self) -> bytes | None:
+        """Return the fingerprints of this replica's client keys, if a STATUS needs them now."""
+        if self.record is not None:
+            return None
+        clients = [(id, key) for id, key in self.keys.public if id < 0]
+        if self.ticks % (1 + len(clients) // KEYS_PER_TICK):
+            return None
+        return b"".join(fingerprint(id, key) for id, key in clients)
 
     @property
     def source(self) -> NodeId:
@@ -177,6 +190,7 @@ class CatchingUp(Section):
         last_report_tick, executed_before = self.progress_reports.get(src, never_reported)
         self.progress_reports = self.progress_reports.set(src, (self.ticks, message.executed))
         self.record_member_progress(src, message, out)
+        self.record_client_keys(src, message)
         if message.audits and src in self.members:
             self.auditing_peers |= {src}
         elif src in self.auditing_peers:

@@ -23,6 +23,7 @@ from comitia.protocols.pbft.messages import (
     Status,
     UnsignedNewView,
     UnsignedViewChange,
+    Wish,
 )
 from comitia.protocols.pbft.proofs import Proofs
 from comitia.protocols.pbft.verifier import Proof, Verifier
@@ -35,6 +36,15 @@ class Section(Proofs, ABC):
     """
 
     # requests.py
+
+    @property
+    @abstractmethod
+    def is_full(self) -> bool:
+        """Has this replica reached its limit of own requests in flight?"""
+
+    @abstractmethod
+    def record_client_keys(self, src: NodeId, message: Status) -> None:
+        """Record which client keys `src` has, and drop the requests that no quorum would accept."""
 
     @abstractmethod
     def advance_lifetime(self, lives: int = 1) -> None:
@@ -178,6 +188,24 @@ class Section(Proofs, ABC):
     def record_member_progress(self, src: NodeId, message: Status, out: Out) -> None:
         """Record the progress in a STATUS from `src`, which may be a member or a replica that is
         about to join.
+        """
+
+    @abstractmethod
+    def lagging_newcomers(self, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+        """Return the joining replicas among `members` that have not caught up."""
+
+    @abstractmethod
+    def has_wished(self, wish: Wish) -> bool:
+        """Is `wish` this member's latest one in the executed log?"""
+
+    # approvals.py
+
+    @abstractmethod
+    def execute_next(self, batch: Batch) -> tuple[Executed, Batch, bytes]:
+        """Return the state after `batch`, the requests that it executes, and the value that tells
+        the host of a change of the record, or b"".
+
+        The request that completes such a change is the last one executed; the rest wait again.
         """
 
     # configuration_proofs.py

@@ -12,8 +12,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, ClassVar, TypeVar
 
+import msgspec
+
 from comitia._deprecated.members import old_members
-from comitia.kernel import Evidence, Log, Map, NodeId, Reconfigure, Replica, Slot, Table, replace
+from comitia.kernel import (
+    Evidence,
+    Log,
+    Map,
+    NodeId,
+    Reconfigure,
+    Record,
+    Replica,
+    Slot,
+    Table,
+    replace,
+)
 from comitia.kernel.request import MARKER_PREFIX
 from comitia.protocols.pbft.keys import Keys, signed, statement
 from comitia.protocols.pbft.messages import (
@@ -47,6 +60,7 @@ from comitia.protocols.pbft.messages import (
     digest,
 )
 from comitia.protocols.pbft.options import Options
+from comitia.protocols.pbft.record import Approve, Ballot, ClusterRecord
 from comitia.protocols.pbft.snapshot_schedule import SnapshotSchedule
 from comitia.quorums.byzantine import quorum_size
 
@@ -82,6 +96,7 @@ CLIENT_WINDOW = 256
 
 
 M = TypeVar("M", Map[int, Any], Table[int, Any])
+R = TypeVar("R", bound=Record)
 
 Permits = Callable[[NodeId, bytes], bool]
 """permits(client, operation): whether the client may request the operation.
@@ -143,6 +158,7 @@ def execute(executed: Executed, batch: Batch) -> tuple[Executed, Batch]:
         weight=executed.weight + batch_bytes(batch),
         unchecked=executed.unchecked + batch_bytes(batch),
         configuration=executed.configuration,
+        record=executed.record,
     )
     return next_state, new_requests
 
@@ -150,6 +166,20 @@ def execute(executed: Executed, batch: Batch) -> tuple[Executed, Batch]:
 def is_internal(operation: bytes) -> bool:
     """Is `operation` one of the protocol itself, which hosts neither propose nor receive?"""
     return operation.startswith(MEMBERSHIP_PREFIX) and not operation.startswith(MARKER_PREFIX)
+
+
+def decode_canonical(operation: bytes, prefix: bytes, kind: type[R]) -> R | None:
+    """Return the record after `prefix`, or None unless a correct replica would encode it so.
+
+    Deeply nested extra fields would decode or not, depending on the depth of a replica's stack.
+    """
+    if not operation.startswith(prefix):
+        return None
+    try:
+        record = msgspec.msgpack.decode(operation.removeprefix(prefix), type=kind)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+    return record if prefix + msgspec.msgpack.encode(record) == operation else None
 
 
 def above(items: M, sequence: int) -> M:
@@ -324,6 +354,13 @@ class State(Replica):
         self.succession_votes: Map[NodeId, Succession] = Map()  # for the next change in the lineage
         self.nonmember_progress: Map[NodeId, int] = Map()  # the progress of non-members
 
+        # The record.
+        self.recorded_clients: frozenset[NodeId] = frozenset()
+        self.approval: Approve | None = None  # the request of this replica's owner
+        self.cast: Ballot | Wish | None = None  # the last that this replica has submitted for it
+        # Without a record: the fingerprints of the client keys that each member has reported.
+        self.client_key_reports: Map[NodeId, bytes] = Map()
+
         # After the loss of a disk: the first view that each other replica has reported since.
         self.view_reports: Map[NodeId, int] = Map()
 
@@ -365,6 +402,15 @@ class State(Replica):
         return self.executed.configuration
 
     @property
+    def record(self) -> ClusterRecord | None:
+        """The record after the batches executed here; None until the owners have adopted one."""
+        return self.executed.record
+
+    def is_client(self, id: NodeId) -> bool:
+        """Is `id` that of a client which may read and write, if it proves its key?"""
+        return id < 0 and (self.record is None or id in self.recorded_clients)
+
+    @property
     def at_configuration_end(self) -> bool:
         """Did the last executed batch complete a membership change, and so end a configuration?"""
         return 0 < self.executed.sequence == self.configuration.since
@@ -377,15 +423,19 @@ class State(Replica):
         previous, self.executed = self.configuration, executed
         if (current := self.configuration) != previous:
             self.members = current.members or self.founders
-            self.keys = self.initial_keys.knowing(current.keys)
+            clients = () if self.record is None else self.record.keys(of_clients=True)
+            self.keys = self.initial_keys.knowing((*current.keys, *clients))
+            self.recorded_clients = frozenset(id for id, _ in clients)
 
     def admit(self, clients: tuple[tuple[NodeId, bytes], ...]) -> None:
         """Add the public keys of `clients`, given as (id, key), so that their requests are
         accepted.
 
         An existing client keeps its key, because its requests may be in flight and other replicas
-        check them with that key.
+        check them with that key.  Once there is a record, it alone names the clients.
         """
+        if self.record is not None:
+            return
         new_keys = [
             (id, key) for id, key in clients if id < 0 and not self.initial_keys.public_of(id)
         ]
@@ -540,11 +590,11 @@ class State(Replica):
         """
         client, operation = request.client, request.operation
         if not operation or operation.startswith(MEMBERSHIP_PREFIX):
-            return client in self.members or (client < 0 and not operation)
+            return client in self.members or (self.is_client(client) and not operation)
         if operation.startswith((VOTE_PREFIX, CERTIFIED_PREFIX)):
             return client in self.members and self.permits(client, operation)
         member_may_request = client in self.members and self.options.members_ask
-        return (member_may_request or client < 0) and self.permits(client, operation)
+        return (member_may_request or self.is_client(client)) and self.permits(client, operation)
 
     # Evidence: see `evidence.py`.
 

@@ -242,4 +242,4 @@ def snapshot_digest(executed: Executed, content: Digest) -> Digest:
     """Return the digest that replicas sign to vouch for a snapshot.  It covers the protocol state
     `executed` and `content`, the digest of the state machine's data.
     """
-    return digest((executed, content))
+    return digest((executed.signed_form, content))
