@@ -363,7 +363,7 @@ BY_RULE = [
         edited(
             "a key that was replaced is still believed",
             R.adopt,
-            "self.keys = self.initial_keys.knowing(current.keys)",
+            "self.keys = self.initial_keys.knowing((*current.keys, *clients))",
             "pass",
         ),
         members.test_a_member_with_a_new_key_is_believed_by_it_alone,
