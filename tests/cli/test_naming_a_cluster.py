@@ -123,7 +123,7 @@ def test_a_service_is_found_where_this_machine_reaches_it(
     http: str, listeners: dict[str, str], expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     status = ClusterStatus({1: SimpleNamespace(outside=None, doors=listeners)}, {}, {1: http})
-    monkeypatch.setattr(cluster_status, "poll_nodes", lambda nodes: status)
+    monkeypatch.setattr(cluster_status, "poll_nodes", lambda nodes, **_: status)
     if expected.startswith("n1"):
         with pytest.raises(ClusterUnreachable, match=expected):
             service_addresses((http,), "sql")

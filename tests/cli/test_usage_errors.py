@@ -177,7 +177,7 @@ def test_a_backup_that_is_terminated_leaves_nothing(
         os.kill(os.getpid(), signal.SIGTERM)
         yield b"and more"
 
-    monkeypatch.setattr(backup, "cluster_status", lambda nodes: backup.ClusterStatus({}, {}, {}))
+    monkeypatch.setattr(backup, "cluster_status", lambda *_, **__: backup.ClusterStatus({}, {}, {}))
     monkeypatch.setattr(backup, "_candidates", lambda nodes, without: {1: "anywhere"})
     monkeypatch.setattr(backup, "_chunks", half)
     monkeypatch.setattr(backup, "_compared", lambda id, at, without: "no leader")

@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from comitia.bft.client_file import write_client_file
 from comitia.cli import main
 from comitia.clients.admin import call
 from comitia.clients.http import HttpClient
@@ -23,6 +24,7 @@ from comitia.kernel import Evidence
 from comitia.node.admin.attestation import SignedStatement, StatusStatement, signed_bytes
 from comitia.node.admin.event_log import NodeEvent
 from comitia.node.admin.fault_tolerance import is_link_down
+from comitia.node.admin.peer_api import for_client
 from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.node.tls.keyring import Keyring, generate
 from comitia.ops import admin_requests, membership, status_requests
@@ -294,3 +296,32 @@ def test_a_rescue_outvotes_a_false_state_or_refuses():
     del survivors[3]
     with pytest.raises(ValueError, match="too few"):
         agreeing_replicas(survivors, replay)
+
+
+def test_a_client_gets_no_status_that_may_reveal_the_state():
+    evidence = Evidence(4, "false-reply", "has lied", proof=b"the digest of a reply")
+    status = replace(true_status(1), evidence=(evidence,), diagnosis="App.balances['alice']")
+    assert for_client(status) == replace(
+        true_status(1), evidence=(Evidence(4, "false-reply", "has lied"),)
+    )
+
+
+@pytest.mark.heavy
+def test_the_tools_follow_a_change_of_members_beyond_client_toml(replicas, tmp_path, monkeypatch):
+    generate(replicas.directory, [5, -1])
+    public = replicas.public = dict(Keyring(replicas.directory, 1).public)
+    replicas.keys[5] = Ed25519.of(Keyring(replicas.directory, 5).seed, public)
+    replicas.statuses[5], voters = true_status(5), (1, 2, 3, 5)
+    for id in voters:
+        replicas.claim(id, voters=voters, peers=[peer(other) for other in voters if other != id])
+
+    def at_peer_port(method, at, path, **limits):
+        if not at.startswith("host"):
+            raise ConnectionRefusedError("closed")
+        return replicas.call(method, f"127.0.0.1:{at[4]}", path)
+
+    monkeypatch.setattr(status_requests, "call", at_peer_port)
+    file, members = tmp_path / "client.toml", {id: Address(f"host{id}", 7101) for id in IDS}
+    write_client_file(file, "demo", members, replicas.directory, "c1")
+    status = CliRunner().invoke(main, ["status", "--client-config", str(file)]).output
+    assert status.startswith(HEALTHY) and " n5 " in status

@@ -58,7 +58,7 @@ class Sites:
             **usual | self.fields,
         )  # fmt: skip
 
-    def poll(self, nodes=()) -> cluster_status.ClusterStatus:
+    def poll(self, nodes=(), only_reads=False) -> cluster_status.ClusterStatus:
         found = {id: self.status(id) for id in self.zones if id not in self.down}
         return cluster_status.ClusterStatus(found, {}, dict.fromkeys(found, ""))
 

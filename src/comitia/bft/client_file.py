@@ -30,6 +30,11 @@ class ClientFile(msgspec.Struct, forbid_unknown_fields=True):
     keys: str = "keys"
     timeout_ms: Annotated[int, msgspec.Meta(ge=SHORTEST_TIMEOUT_MS)] = TIMEOUT_MS
 
+    @property
+    def clients(self) -> list[str]:
+        """The names of the keys in `client`."""
+        return [self.client] if isinstance(self.client, str) else self.client
+
     def addresses(self) -> dict[NodeId, Address]:
         """Return the peer address of each replica.  Raises ConfigError."""
         listed = pairs(self.members) if isinstance(self.members, str) else self.members
@@ -59,8 +64,7 @@ def read_client_file(path: str | os.PathLike[str], client: str | None = None) ->
     or collected.  Raises ConfigError and KeysError.
     """
     file = parse_client_file(path)
-    chosen = client or file.client
-    names = [chosen] if isinstance(chosen, str) else chosen
+    names = [client] if client else file.clients
     directory = Path(file.keys)
     for name in names:
         if number_of(name) > 0:

@@ -11,7 +11,7 @@ import threading
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -22,11 +22,25 @@ from comitia.node.transport.dialer import connect_blocking
 from comitia.system.addresses import Address
 from comitia.system.http_rules import RELAY_FAILED
 
+if TYPE_CHECKING:
+    from comitia.clients.peer_ports import PeerPorts
+
 ANSWER_BYTES, REASON_BYTES = 64 << 20, 1 << 16
 TIMEOUT_S = 20.0
 STATUS_TIMEOUT_S = 3.0
 """The default timeout of a status request."""
 _ADDRESS_WITH_RELAYS = re.compile(r"(.*?)((?:/relay/n\d+)*)", re.DOTALL)
+_PEER_ADDRESS = re.compile(r"([^/]*)/n(\d{1,10})")
+
+
+def peer_address(at: Address | str, id: int) -> str:
+    """Return the address of requests to the Byzantine replica `id`, whose peer port is `at`."""
+    return f"{at}/n{id}"
+
+
+def replica_at(at: str) -> int | None:
+    """Return the replica that a `peer_address` names; None for any other address."""
+    return int(match[2]) if (match := _PEER_ADDRESS.fullmatch(at)) else None
 
 
 def relayed_address(at: str, id: int) -> str:
@@ -35,7 +49,9 @@ def relayed_address(at: str, id: int) -> str:
 
 
 def split_address(at: str) -> tuple[Address, str]:
-    """Return the HTTP port to connect to, and the prefix of paths.  Raises ValueError."""
+    """Return the port to connect to, and the prefix of paths.  Raises ValueError."""
+    if peer := _PEER_ADDRESS.fullmatch(at):
+        return Address.parse(peer[1]), ""
     match = _ADDRESS_WITH_RELAYS.fullmatch(at)
     assert match is not None, "the pattern matches every text"
     return Address.parse(match[1]), match[2]
@@ -50,6 +66,21 @@ class Credentials:
 
         self.user, self.password = "default", ""
         """The user name and password, if any."""
+
+        self.peer_ports: PeerPorts | None = None
+        """The way to each `peer_address`."""
+
+    def require_peer_ports(self) -> PeerPorts:
+        """Return `peer_ports`.  Raises ConnectionError."""
+        if self.peer_ports is None:
+            raise ConnectionError("a peer port needs a key: --client-config FILE")
+        return self.peer_ports
+
+    def headers_for(self, method: str, at: str) -> dict[str, str]:
+        """Return `headers`, without a password that a rival could learn and does not need."""
+        if self.peer_ports is not None and (method == "GET" or replica_at(at) is not None):
+            return {"content-type": "application/json"}
+        return self.headers
 
     @property
     def headers(self) -> dict[str, str]:
@@ -135,6 +166,16 @@ class _HttpsConnection(_HttpConnection):
         self.sock = credentials.tls.wrap_socket(self.sock, server_hostname=self.host)
 
 
+class _PeerPortConnection(_HttpConnection):
+    def __init__(self, at: str, timeout_s: float, replica: int) -> None:
+        super().__init__(at, timeout_s)
+        self._replica, self._timeout_s = replica, timeout_s
+
+    def connect(self) -> None:
+        at = Address(self.host, self.port)
+        self.sock = credentials.require_peer_ports().connect(at, self._replica, self._timeout_s)
+
+
 def call(
     method: str,
     at: str,
@@ -150,7 +191,7 @@ def call(
     connection = http_connection(at, timeout_s)
     try:
         data = None if body is None else json.dumps(body)
-        connection.request(method, path, data, credentials.headers)
+        connection.request(method, path, data, credentials.headers_for(method, at))
         with _deadline(connection.sock, timeout_s), connection.getresponse() as answer:
             text = bytearray()
             while piece := answer.read1(1 << 16):
@@ -163,7 +204,7 @@ def call(
     except ssl.SSLError as error:
         raise ConnectionError(_explain_tls_error(error)) from error
     except (http.client.HTTPException, ConnectionResetError) as error:
-        if credentials.tls is None and _speaks_tls(at):
+        if credentials.tls is None and replica_at(at) is None and _speaks_tls(at):
             raise ConnectionError("it speaks TLS: name its authority, --tls DIRECTORY") from error
         if isinstance(error, ConnectionResetError):
             raise
@@ -205,6 +246,8 @@ def http_connection(at: str, timeout_s: float) -> http.client.HTTPConnection:
     """Return an unopened HTTP or HTTPS connection to the node at `at`.  Raises ValueError."""
     kind = _HttpConnection if credentials.tls is None else _HttpsConnection
     try:
+        if (replica := replica_at(at)) is not None:
+            return _PeerPortConnection(at, timeout_s, replica)
         return kind(at, timeout_s)
     except http.client.InvalidURL as error:
         raise ValueError(f"{at!r} is no address: want host:port") from error

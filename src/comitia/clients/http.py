@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from functools import partial
 from random import Random
 
 import h11
@@ -12,6 +13,7 @@ import msgspec
 
 from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
 from comitia.clients.streams import Stream, Targets, enable_keepalive, open_stream
+from comitia.system.addresses import Address
 
 JSON = "application/json"
 
@@ -25,8 +27,10 @@ class HttpClient:
         rng: Random,
         timeout_s: float = REQUEST_TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
+        connect: Callable[[Address], Awaitable[Stream]] | None = None,
     ) -> None:
-        self._tls = tls
+        """`connect` replaces the usual way to open a connection, and `tls` with it."""
+        self._connect = connect or partial(open_stream, tls=tls)
         self._targets, self._rng, self._timeout_s = targets, rng, timeout_s
         self._stream: Stream | None = None
         self._http = h11.Connection(h11.CLIENT)
@@ -51,7 +55,7 @@ class HttpClient:
         try:
             if self._stream is None:
                 async with asyncio.timeout(self._timeout_s):
-                    self._stream = await open_stream(self._rng.choice(self._targets()), self._tls)
+                    self._stream = await self._connect(self._rng.choice(self._targets()))
                 self._http = h11.Connection(h11.CLIENT)
                 enable_keepalive(self._stream)
             failure, (reader, writer) = IndeterminateOutcome, self._stream

@@ -150,7 +150,7 @@ class ClusterMonitor:
     def poll(self, now_ms: int) -> None:
         """Poll all nodes once, and update the view of the cluster."""
         try:
-            polled = poll_nodes(self._nodes, TIMEOUT_S)
+            polled = poll_nodes(self._nodes, TIMEOUT_S, only_reads=True)
         except (ConnectionError, NoAgreement) as error:
             self.view = msgspec.structs.replace(self.view, at_ms=now_ms, unreachable=str(error))
             return

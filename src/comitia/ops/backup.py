@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from comitia import protocols
 from comitia.bft import ReplicaService
-from comitia.clients.admin import credentials, http_connection
+from comitia.clients.admin import credentials, http_connection, replica_at
 from comitia.embedded.object_service import ObjectService
 from comitia.embedded.opaque_object import OpaqueObjectMachine, is_of_embedded_member
 from comitia.frontends.registry import FRONTENDS, server_factory
@@ -185,7 +185,7 @@ def take_backup(
         raise BackupFailed(f"{file} exists already: choose another name, or move it away")
     part = file.with_name(f".{file.name}.{os.getpid()}.part")
     try:
-        cluster = cluster_status(nodes)
+        cluster = cluster_status(nodes, only_reads=True)
         if without and isinstance(cluster.found, ReplicaStatuses):
             raise BackupFailed(
                 "Byzantine replicas sign only their whole state: leave out --without"
@@ -216,6 +216,9 @@ def _predates_signatures(replicas: ReplicaStatuses) -> bool:
 def _take_certified(replicas: ReplicaStatuses, where: dict[int, str], part: Path) -> BackupSummary:
     """Write a backup that f + 1 Byzantine replicas have signed to `part`."""
     trust = replicas.trusted_voters
+    at_peer_ports = {id: at for id, at in where.items() if replica_at(at) is not None}
+    if len(at_peer_ports) >= 2 * trust.needed - 1:
+        where = at_peer_ports  # a liar could close its peer port in order to get the password
     for attempts_left in reversed(range(CERTIFY_ATTEMPTS)):
         try:
             certificate = asyncio.run(download_certified(where, trust, part))

@@ -37,7 +37,7 @@ class ClusterStatus(NamedTuple):
     failed: dict[int, str]
     """The error for each node that did not answer."""
     where: dict[int, str]
-    """The address of each node that answered: its HTTP address, or a `relayed_address`."""
+    """The address of each node that answered: for HTTP, or a relayed or peer address."""
 
     @property
     def entry_points(self) -> list[str]:
@@ -78,13 +78,14 @@ class ClusterStatus(NamedTuple):
         return {peer.node: peer.http for peer in peers if peer.http and peer.node in self.found}
 
 
-def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
+def cluster_status(nodes: tuple[str, ...], only_reads: bool = False) -> ClusterStatus:
     """Return the status of every node of a cluster, given the HTTP addresses `nodes` of some.
 
-    If `nodes` is empty, use `DEFAULT_NODES`.  Raises ClusterUnreachable if no node answers.
+    If `nodes` is empty, use `DEFAULT_NODES`.  `only_reads` says that the caller needs no more than
+    Byzantine replicas offer at their peer ports.  Raises ClusterUnreachable if no node answers.
     """
     try:
-        return poll_nodes(nodes or DEFAULT_NODES)
+        return poll_nodes(nodes or DEFAULT_NODES, only_reads=only_reads)
     except ConnectionError as error:
         raise ClusterUnreachable(
             f"no node answers: {error}\nstart one with `comitia up`, or name one "
@@ -124,7 +125,9 @@ def node_names(ids: Iterable[int]) -> str:
     return ", ".join(f"n{id}" for id in sorted(ids))
 
 
-def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> ClusterStatus:
+def poll_nodes(
+    nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S, only_reads: bool = False
+) -> ClusterStatus:
     """Return the status of every node of the cluster, given the HTTP addresses `nodes` of some.
 
     The first node that answers leads to the others: see `PeerSearch`.  Byzantine replicas are not
@@ -134,7 +137,7 @@ def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> Cl
     """
     nodes, requests = tuple(nodes), StatusRequests(patience_s)
     if configured.trust is not None:
-        return ClusterStatus(*poll_replicas(nodes, requests, configured.trust))
+        return ClusterStatus(*poll_replicas(nodes, requests, configured.trust, only_reads))
     search = PeerSearch(nodes, requests)
     asked_s, cluster = time.monotonic(), search.source.cluster
     if not search.source.quorum:  # the others would show it if the first had lied about that

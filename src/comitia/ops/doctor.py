@@ -98,7 +98,7 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
     this machine would have.
     """
     try:
-        found, failed, _ = cluster_status(nodes)
+        found, failed, _ = cluster_status(nodes, only_reads=True)
     except NoAgreement as error:
         yield False, str(error)
         return

@@ -29,7 +29,7 @@ def collect_events(nodes: tuple[str, ...]) -> tuple[list[NodeEvent], dict[int, s
     An event that fewer than f + 1 Byzantine replicas have recorded begins with `UNCONFIRMED`.
     Raises OperationError.
     """
-    found, _, where = cluster_status(nodes)
+    found, _, where = cluster_status(nodes, only_reads=True)
     logs, errors = {}, {}
     for id, at in sorted(where.items()):
         try:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from comitia.build_id import build_id
-from comitia.kernel import Node, Protocol, replace
+from comitia.kernel import Node, NodeId, Protocol, replace
 from comitia.kernel.placement import Placement
 from comitia.node.assembly import assemble
 from comitia.node.clocks import wall_ms
@@ -158,14 +158,14 @@ class ClusterMember(Member):
         tls = None if certificates is None else certificates.clients
         self._http = HttpServer(api, listen, tls, self.config.tls_optional)
 
-    async def _serve_first_relay(self) -> asyncio.Protocol:
+    async def _serve_first_relay(self, peer: NodeId) -> asyncio.Protocol:
         """Start the HTTP API without a port, because a peer passes on an operator's request."""
         # In a thread: importing takes longer than a leader may be silent.
         await asyncio.to_thread(importlib.import_module, "comitia.node.admin.http_server")
         if self._http is None:
             self.serve_operators(None)
         assert self._http is not None
-        return await self._http.new_connection()
+        return await self._http.new_connection(peer)
 
     async def start(self, peers: socket.socket | None) -> None:
         """Start like any member; from now on, renewed keys and certificates are loaded."""

@@ -126,7 +126,7 @@ def trust_options(command: F) -> F:
     client_config = option(
         "--client-config",
         metavar="FILE",
-        help="PBFT: like --keys, with the cluster, members and keys of a client.toml.",
+        help="PBFT: like --keys, with a client.toml; also reaches the replicas' peer ports.",
     )
     return keys(client_config(command))
 

@@ -8,6 +8,10 @@
 No replica knows the secret before the second step.  So a Byzantine one can neither order the marker
 before the others are prepared, nor before a write that was acknowledged earlier.  And its own
 markers cost the others nothing.
+
+The owners of other replicas may ask too, and may be rivals.  Each has at most one copy here, cannot
+touch another's although it learns the challenge, and must rest in proportion to the time for which
+it has reserved the state.  So snapshots and the backups of others get their turn.
 """
 
 from __future__ import annotations
@@ -23,6 +27,7 @@ from typing import IO, TYPE_CHECKING
 
 import msgspec
 
+from comitia.kernel import NodeId
 from comitia.kernel.request import MARKER_PREFIX, Propose
 from comitia.node.admin.attestation import SignedStatement, StateDigest, StateStatement, attest
 from comitia.node.storage.backup_file import BackupEncoder, BackupHeader
@@ -39,7 +44,16 @@ MARKER_S = 25.0
 """How long a prepared replica waits for the marker."""
 KEEP_S = 3600.0
 """How long a replica keeps a copy that the operator has not released."""
+OPERATOR: NodeId = 0
+"""Stands for this replica's own operator, in place of the replica whose owner asks."""
 MAX_COPIES = 3
+"""The most copies for `OPERATOR`."""
+MAX_DOWNLOADS = 2
+"""How often another owner may download its copy."""
+REST_FACTOR, REST_CREDIT_S = 3, 30.0
+"""Another owner rests this many times as long as it has reserved the state.  It may be this far in
+arrears, so that it can repeat a failed attempt.
+"""
 POLL_S = 0.01
 READ_BYTES = 1 << 20
 
@@ -66,8 +80,9 @@ class _Backup:
 
     task: asyncio.Task[None]
 
-    def __init__(self, request: CertifyRequest, copy: StateCopy) -> None:
-        self.request, self.copy = request, copy
+    def __init__(self, request: CertifyRequest, owner: NodeId, copy: StateCopy) -> None:
+        self.request, self.owner, self.copy = request, owner, copy
+        self.reserved_s, self.downloads = time.monotonic(), 0
         self.captured: asyncio.Future[tuple[BackupHeader, Iterator[bytes]]] = asyncio.Future()
         self.finished = asyncio.Event()
         self.attestation: SignedStatement | None = None
@@ -80,27 +95,37 @@ class Certification:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._backups: dict[bytes, _Backup] = {}
+        self._backups: dict[tuple[NodeId, bytes], _Backup] = {}  # by owner and challenge
+        self._rested_s: dict[NodeId, float] = {}  # when each other owner's rest ends
         self._thread = IOThread("certified backups")
         host.on_marker.append(self._on_marker)
 
-    async def prepare(self, request: CertifyRequest) -> None:
+    async def prepare(self, request: CertifyRequest, owner: NodeId = OPERATOR) -> None:
         """Reserve the state for a copy, so that no snapshot is reading it at the marker."""
         if (reason := self._host.waiting) is not None:
             raise SnapshotBusy(reason)
         compaction, deadline_s = self._host.snapshots.compaction, time.monotonic() + PREPARE_S
-        while compaction.reads_state and time.monotonic() < deadline_s:
+        while time.monotonic() < deadline_s and (compaction.reads_state or self._rest_s(owner)):
             await asyncio.sleep(POLL_S)
-        backup = _Backup(request, compaction.begin_copy())
-        self.release(request.challenge)
-        if len(self._backups) >= MAX_COPIES:
-            self.release(next(iter(self._backups)))
+        if rest_s := self._rest_s(owner):
+            raise SnapshotBusy(f"the owner of n{owner} may take its next backup in {rest_s:.0f} s")
+        backup = _Backup(request, owner, compaction.begin_copy())
+        self.release(request.challenge, owner)
+        earlier = [challenge for id, challenge in self._backups if id == owner]
+        if len(earlier) >= (MAX_COPIES if owner == OPERATOR else 1):
+            self.release(earlier[0], owner)
         backup.task = asyncio.create_task(self._run(backup))
-        self._backups[request.challenge] = backup
+        self._backups[owner, request.challenge] = backup
 
-    async def sign(self, secret: bytes) -> SignedStatement:
+    def _rest_s(self, owner: NodeId) -> float:
+        """Return how long `owner` must wait before it reserves the state again."""
+        if owner not in self._rested_s:
+            return 0.0
+        return max(0.0, self._rested_s[owner] - REST_CREDIT_S - time.monotonic())
+
+    async def sign(self, secret: bytes, owner: NodeId = OPERATOR) -> SignedStatement:
         """Propose the marker, and return the signed description of the copy."""
-        backup = self._find(challenge_of(secret))
+        backup = self._find(challenge_of(secret), owner)
         if not backup.captured.done():
             self._host.request(Propose(MARKER_PREFIX + secret))
         await backup.finished.wait()
@@ -108,34 +133,40 @@ class Certification:
             raise SnapshotBusy(backup.failure)
         return backup.attestation
 
-    def download(self, challenge: bytes) -> AsyncIterator[bytes]:
+    def download(self, challenge: bytes, owner: NodeId = OPERATOR) -> AsyncIterator[bytes]:
         """Return the pieces of a signed copy."""
-        backup = self._find(challenge)
+        backup = self._find(challenge, owner)
         if backup.attestation is None or backup.file is None:
             raise SnapshotBusy("this replica has no complete copy")
+        backup.downloads += 1
+        if owner != OPERATOR and backup.downloads > MAX_DOWNLOADS:
+            raise SnapshotBusy(f"this copy was downloaded {MAX_DOWNLOADS} times")
         return self._read(backup.file)
 
-    def release(self, challenge: bytes) -> None:
+    def release(self, challenge: bytes, owner: NodeId = OPERATOR) -> None:
         """Cancel a backup, and delete its copy."""
-        if (backup := self._backups.pop(challenge, None)) is not None:
+        if (backup := self._backups.pop((owner, challenge), None)) is not None:
             backup.task.cancel()
             self._finish(backup)
 
     def close(self) -> None:
         """Release all backups, because the node is stopping."""
-        for challenge in list(self._backups):
-            self.release(challenge)
+        for owner, challenge in list(self._backups):
+            self.release(challenge, owner)
 
-    def _find(self, challenge: bytes) -> _Backup:
-        if challenge not in self._backups:
+    def _find(self, challenge: bytes, owner: NodeId) -> _Backup:
+        if (owner, challenge) not in self._backups:
             raise SnapshotBusy("this replica is not prepared, or has restarted")
-        return self._backups[challenge]
+        return self._backups[owner, challenge]
 
     def _on_marker(self, secret: bytes) -> None:
-        host, backup = self._host, self._backups.get(challenge_of(secret))
-        if backup is None or backup.captured.done():
-            return
-        gate = host.links.gate
+        marked = challenge_of(secret)
+        for (_, challenge), backup in self._backups.items():
+            if challenge == marked and not backup.captured.done():
+                self._capture(backup)
+
+    def _capture(self, backup: _Backup) -> None:
+        host, gate = self._host, self._host.links.gate
         header = BackupHeader(
             cluster=host.links.identity.cluster,
             protocol=host.protocol.name,
@@ -174,6 +205,10 @@ class Certification:
 
     def _finish(self, backup: _Backup) -> None:
         self._host.snapshots.compaction.end_copy(backup.copy)
+        if backup.owner != OPERATOR and not backup.finished.is_set():
+            began_s = max(backup.reserved_s, self._rested_s.get(backup.owner, 0.0))
+            held_s = time.monotonic() - backup.reserved_s
+            self._rested_s[backup.owner] = began_s + (1 + REST_FACTOR) * held_s
         backup.finished.set()
 
     async def _copy(

@@ -22,20 +22,21 @@ from starlette.routing import Route
 from starlette.types import Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from comitia.kernel import Members, QuorumRule, Replica, replace
+from comitia.kernel import Members, NodeId, QuorumRule, Replica, replace
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
 from comitia.node.admin.attestation import attest_status, can_attest
-from comitia.node.admin.certification import Certification, CertifyRequest
+from comitia.node.admin.certification import OPERATOR, Certification, CertifyRequest
 from comitia.node.admin.event_log import EventLog, NodeEvent
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.integrity import repair_events
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
+from comitia.node.admin.peer_api import PeerApi
 from comitia.node.admin.profiling import sample_stacks, set_log_level
 from comitia.node.admin.relay import MAX_RELAYS, RelayedResponse, needs_operator
 from comitia.node.admin.service_health import unready_services
-from comitia.node.admin.status import status, unready
+from comitia.node.admin.status import NodeStatus, status, unready
 from comitia.node.admin.verification import Verifications, VerifyRequest
 from comitia.node.application_files import whole_digest
 from comitia.node.clocks import wall_ms
@@ -181,8 +182,11 @@ class AdminApi:
         self._profiling = False
         self.verifications = Verifications(host)
         self.certification = Certification(host)
-        self.relays = RelayConnections(host.links) if host.protocol.byzantine is None else None
+        self.peer_port = RelayConnections(host.links)
+        self.relays = self.peer_port if host.protocol.byzantine is None else None
         """None where members may be Byzantine: they could forge requests and answers."""
+        self.peer_api = PeerApi(host, self) if can_attest(host) else None
+        """Serves the peer port of such a member, in place of this API."""
         self.events = events
         """The recorded events of the node, if there are any."""
 
@@ -255,13 +259,14 @@ class AdminApi:
 
     async def status(self, request: Request) -> Response:
         """Return the data for `comitia status`; a Byzantine replica signs them with a challenge."""
-        current, challenge = (
-            status(self._host, self._addresses),
-            request.query_params.get("challenge"),
-        )
+        current, challenge = self.current_status(), request.query_params.get("challenge")
         if challenge and can_attest(self._host):
             return json_response({"attestation": attest_status(self._host, current, challenge)})
         return json_response(current)
+
+    def current_status(self) -> NodeStatus:
+        """Return the status of this node."""
+        return status(self._host, self._addresses)
 
     async def event_log(self, request: Request) -> Response:
         """Return the node's event log, oldest event first."""
@@ -512,23 +517,28 @@ class AdminApi:
 
     async def certify(self, request: Request) -> Response:
         """Take one step of a certified backup; see `certification.py`."""
-        body = self._refuse_change(request) or await read_body(request, BODY_BYTES)
+        step = request.path_params["step"]
+        return self._refuse_change(request) or await self.certify_for(OPERATOR, step, request)
+
+    async def certify_for(self, owner: NodeId, step: str, request: Request) -> Response:
+        """Take one `step` for the authenticated `owner` of a replica, or for `OPERATOR`."""
+        body = await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         if not can_attest(self._host):
             return error_response(409, f"members of {self._host.protocol.name} sign nothing")
         try:
             options = msgspec.json.decode(body, type=CertifyRequest)
-            match request.path_params["step"]:
+            match step:
                 case "prepare":
-                    await self.certification.prepare(options)
+                    await self.certification.prepare(options, owner)
                 case "sign":
-                    return json_response(await self.certification.sign(options.secret))
+                    return json_response(await self.certification.sign(options.secret, owner))
                 case "download":
-                    pieces = self.certification.download(options.challenge)
+                    pieces = self.certification.download(options.challenge, owner)
                     return _BackupResponse(pieces, media_type="application/octet-stream")
                 case "release":
-                    self.certification.release(options.challenge)
+                    self.certification.release(options.challenge, owner)
                 case _:
                     return error_response(404, "Not Found")
         except msgspec.MsgspecError as error:
@@ -698,9 +708,11 @@ class HttpServer:
         self._server = _Server(config, tls, optional)
         self._task = asyncio.create_task(self._server.serve(sockets))
         if api.relays is not None:
-            api.relays.start(self.new_connection)
+            api.peer_port.start(self.new_connection)
+        elif api.peer_api is not None:
+            api.peer_port.start(api.peer_api.new_connection)
 
-    async def new_connection(self) -> asyncio.Protocol:
+    async def new_connection(self, peer: NodeId) -> asyncio.Protocol:
         """Return the protocol that serves HTTP on a connection from a relaying peer."""
         return self._server.new_connection()
 
@@ -710,8 +722,9 @@ class HttpServer:
         Operators' requests that are still pending then fail.  After another short wait, the
         remaining connections are aborted.
         """
-        if self._api.relays is not None:
-            await self._api.relays.close()
+        await self._api.peer_port.close()
+        if self._api.peer_api is not None:
+            self._api.peer_api.close()
         self._server.stop()
         self._api.verifications.close()
         self._api.certification.close()

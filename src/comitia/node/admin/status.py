@@ -204,7 +204,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     return NodeStatus(
         cluster=links.identity.cluster,
         cluster_id=links.cluster_id,
-        relays=links.on_relay is not None,
+        relays=links.on_relay is not None and not links.byzantine,
         node=host.id,
         protocol=host.protocol.name,
         version=__version__,

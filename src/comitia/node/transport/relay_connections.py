@@ -6,6 +6,9 @@ TCP's flow control bounds the memory that a backup takes on its way.  The two no
 
 They authenticate each other like any peers, but ask for no admission, because operators must also
 reach a node that has lost its disk.  Such a connection never carries a message of the protocol.
+
+Byzantine replicas relay nothing.  They accept such connections from tools with any key of the
+cluster: see `comitia.clients.peer_ports`.
 """
 
 from __future__ import annotations
@@ -20,7 +23,9 @@ import msgspec
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
 from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.keyring import name_of
 from comitia.node.transport import frames
+from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.dialer import Dialer
 from comitia.node.transport.frames import FrameError, FrameReader
 from comitia.node.transport.handshake import WIRE, Handshake
@@ -31,7 +36,7 @@ from comitia.system.logging import Logger
 from comitia.system.tasks import Tasks
 
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
-ProtocolFactory = Callable[[], Awaitable[asyncio.Protocol]]
+ProtocolFactory = Callable[[NodeId], Awaitable[asyncio.Protocol]]
 
 log = Logger("comitia.links")
 
@@ -53,7 +58,7 @@ class RelayConnections:
         self._handovers = Tasks(lambda error: log.error("relay not served", error=repr(error)))
 
     def start(self, serve: ProtocolFactory) -> None:
-        """Accept connections from now on; `serve` returns the protocol that answers HTTP on one."""
+        """Accept connections from now on; `serve(caller)` returns the protocol for HTTP."""
         self._links.on_relay = partial(self._accept, serve)
 
     async def close(self) -> None:
@@ -94,7 +99,7 @@ class RelayConnections:
         transport, _ = await self._dialer.open(lambda: protocol, address.host, address.port, tls)
         try:
             transport.write(self._greeting(peer))
-            answer = await _read_greeting(reader)
+            answer = await read_greeting(reader)
             if (reason := self._objection(answer, transport)) is not None:
                 raise ConnectionError(reason)
             there = answer.handshake.identity.node
@@ -131,7 +136,7 @@ class RelayConnections:
         self, serve: ProtocolFactory, peer: Identity, transport: asyncio.Transport
     ) -> None:
         try:
-            protocol = await serve()
+            protocol = await serve(peer.node)
         except BaseException:
             transport.abort()
             raise
@@ -144,35 +149,50 @@ class RelayConnections:
     def _greeting(self, to: NodeId) -> bytes:
         links = self._links
         own = tuple(entry for entry in links.book.entries if entry.id == links.identity.node)
-        greeting = RelayGreeting(Handshake(WIRE, links.identity, to, b"", own), links.cluster_id)
-        return frames.frame(frames.RELAY, msgspec.msgpack.encode(greeting))
+        return greeting_frame(links.identity, to, own, links.cluster_id)
 
     def _objection(self, greeting: RelayGreeting, transport: asyncio.Transport) -> str | None:
         """Return why the other end of `transport` is no node of this cluster; None if it is one."""
         links, other = self._links, greeting.handshake.identity
-        if other.node < 1:
+        if other.node < 1 and not links.byzantine:
             return f"{other.node} is not the number of a node"
         if (reason := links.authentication_error(greeting.handshake, transport)) is not None:
             return reason
         ids = {greeting.cluster_id, links.cluster_id} - {""}
         if other.cluster != links.identity.cluster or len(ids) > 1:
-            return f"n{other.node} and n{links.identity.node} belong to different clusters"
+            return f"{name_of(other.node)} and n{links.identity.node} belong to different clusters"
         return None
 
 
-async def _read_greeting(reader: asyncio.StreamReader) -> RelayGreeting:
+def greeting_frame(
+    identity: Identity, to: NodeId, own: tuple[AddressEntry, ...] = (), cluster_id: str = ""
+) -> bytes:
+    """Return the frame with which `identity` begins or accepts a connection."""
+    greeting = RelayGreeting(Handshake(WIRE, identity, to, b"", own), cluster_id)
+    return frames.frame(frames.RELAY, msgspec.msgpack.encode(greeting))
+
+
+async def read_greeting(reader: asyncio.StreamReader) -> RelayGreeting:
     """Return the answer to this node's greeting.  Raises OSError and FrameError."""
     parser = FrameReader()
-    while data := await reader.read(frames.HANDSHAKE_LIMIT):
-        for kind, payload in parser.feed(data):
-            if kind == frames.REFUSED:
-                raise ConnectionError(payload[:MAX_REASON_BYTES].decode(errors="replace"))
-            return _decode(payload)
-    raise ConnectionError("it hangs up without an answer, as an older version does")
+    while (greeting := greeting_in(parser, await reader.read(frames.HANDSHAKE_LIMIT))) is None:
+        pass
+    return greeting
+
+
+def greeting_in(parser: FrameReader, data: bytes) -> RelayGreeting | None:
+    """Return the answer that the received `data` complete.  Raises OSError and FrameError."""
+    if not data:
+        raise ConnectionResetError("it hangs up without an answer, as an older version does")
+    for kind, payload in parser.feed(data):
+        if kind == frames.REFUSED:
+            raise ConnectionError(payload[:MAX_REASON_BYTES].decode(errors="replace"))
+        return _decode(payload)
+    return None
 
 
 def _decode(payload: bytes) -> RelayGreeting:
     try:
         return msgspec.msgpack.decode(payload, type=RelayGreeting)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise FrameError(f"no greeting: {error}") from error

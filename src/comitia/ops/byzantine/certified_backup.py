@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import aclosing, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 
 import msgspec
 
 from comitia import __version__
-from comitia.clients.admin import credentials
+from comitia.clients.admin import credentials, replica_at, split_address
 from comitia.clients.errors import RequestError
 from comitia.clients.http import HttpClient
 from comitia.clients.untrusted import printable
@@ -31,7 +32,6 @@ from comitia.ops.byzantine.certificate import (
 from comitia.ops.byzantine.trust import Trust
 from comitia.ops.byzantine.votes import shared
 from comitia.system import random, time
-from comitia.system.addresses import Address
 
 __all__ = ["CertificationRound", "NotCertified", "certified_state", "download_certified"]
 
@@ -205,9 +205,12 @@ class CertificationRound:
         self, id: int, step: str, request: CertifyRequest, max_bytes: int
     ) -> AsyncGenerator[bytes]:
         """Yield the body of a replica's answer.  Raises _BadAnswer."""
-        at = Address.parse(self._addresses[id])
-        client = HttpClient(lambda: [at], Random(0), SIGN_S, credentials.tls)
-        headers = {name.title(): value for name, value in credentials.headers.items()}
+        address, connect = self._addresses[id], None
+        at, _ = split_address(address)
+        if replica_at(address) is not None:
+            connect = partial(credentials.require_peer_ports().open, id=id)
+        client = HttpClient(lambda: [at], Random(0), SIGN_S, credentials.tls, connect)
+        headers = {name.title(): v for name, v in credentials.headers_for("POST", address).items()}
         chunks = client.chunks("POST", f"/certify/{step}", request, {"Host": str(at), **headers})
         try:
             async with aclosing(chunks):
@@ -241,7 +244,7 @@ def _refusal(code: int, body: bytes) -> str:
 async def certified_state(
     addresses: Mapping[int, str], trust: Trust, download: bool = True
 ) -> AsyncIterator[CertificationRound]:
-    """Let the replicas at these HTTP `addresses` sign their present state.  Raises NotCertified."""
+    """Let the replicas at these `addresses` sign their present state.  Raises NotCertified."""
     attempt = CertificationRound(addresses, trust, download)
     try:
         await attempt.collect_signatures()

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+from comitia.clients.admin import credentials
 from comitia.node.admin.attestation import SignedStatement, signed_bytes
-from comitia.node.tls.keyring import MEMBERS, KeysError, certificates_in, public_in
+from comitia.node.tls.keyring import MEMBERS, Keyring, KeysError, certificates_in, public_in
 from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.errors import OperationError
+
+if TYPE_CHECKING:
+    from comitia.clients.peer_ports import PeerPorts
 
 
 class NoAgreement(OperationError):
@@ -26,6 +31,8 @@ class Trust:
     """Where the keys come from, in words that follow "the keys"."""
     cluster: str | None = None
     """The name that the cluster must have, if the operator has given one."""
+    ports: PeerPorts | None = None
+    """The way to the replicas' peer ports, if the operator has given a client.toml."""
 
     @classmethod
     def of_keys(cls, directory: Path) -> Trust:
@@ -43,6 +50,7 @@ class Trust:
         If they are too few to outvote a liar, and there are enough certificates, all those count.
         """
         from comitia.bft.client_file import parse_client_file
+        from comitia.clients.peer_ports import PeerPorts
 
         file = parse_client_file(path)
         known, members = cls.of_keys(Path(file.keys)), file.addresses()
@@ -50,7 +58,9 @@ class Trust:
             raise KeysError(f"n{min(missing)} is missing from the keys {known.source}")
         incomplete = max_faulty(len(known.keys)) and not max_faulty(len(members))
         keys = known.keys if incomplete else {id: known.keys[id] for id in members}
-        return cls(keys, known.source, file.cluster)
+        replicas = [f"n{id}" for id in dict.fromkeys([*members, *known.keys])]
+        key = _first_key(Path(file.keys), [*replicas, *file.clients])
+        return cls(keys, known.source, file.cluster, PeerPorts(file.cluster, members, key))
 
     @property
     def needed(self) -> int:
@@ -66,6 +76,17 @@ class Trust:
         )
 
 
+def _first_key(directory: Path, names: Collection[str]) -> Keyring | KeysError:
+    """Return the first of these private keys that can be read, or else why the last cannot."""
+    failure = KeysError("no key is named")
+    for name in names:
+        try:
+            return Keyring(directory, name)
+        except KeysError as error:
+            failure = error
+    return failure
+
+
 @dataclass
 class OperatorSettings:
     """What the operator has configured for this process."""
@@ -75,11 +96,12 @@ class OperatorSettings:
     @contextmanager
     def trusting(self, trust: Trust) -> Iterator[None]:
         """Let all operations inside a `with` block rest on `trust`."""
-        previous, self.trust = self.trust, trust
+        previous = self.trust, credentials.peer_ports
+        self.trust, credentials.peer_ports = trust, trust.ports
         try:
             yield
         finally:
-            self.trust = previous
+            self.trust, credentials.peer_ports = previous
 
 
 configured = OperatorSettings()

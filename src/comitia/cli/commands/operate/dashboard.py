@@ -32,7 +32,7 @@ def command(
     """
     from comitia.explorer.dashboard import Dashboard
 
-    found, failed, _ = cluster_status(nodes)  # fails early if no node answers
+    found, failed, _ = cluster_status(nodes, only_reads=True)  # fails early if no node answers
     cluster = assess_health(found, failed).reference.cluster.partition("+")[0]
     dashboard = Dashboard(nodes or DEFAULT_NODES, gateway or "")
     dashboard.monitor.start()

@@ -52,7 +52,7 @@ def command(
     """
     import msgspec
 
-    found, failed, _ = cluster_status(nodes)
+    found, failed, _ = cluster_status(nodes, only_reads=True)
     health = assess_health(found, failed)
     if output == "json":
         report = {

@@ -33,7 +33,7 @@ def command(nodes: tuple[str, ...], once: bool) -> None:
 
     from comitia.explorer.cluster_monitor import POLL_INTERVAL_S, ClusterMonitor
 
-    cluster_status(nodes)  # fails early if no node answers
+    cluster_status(nodes, only_reads=True)  # fails early if no node answers
     watch, console = ClusterMonitor(nodes or DEFAULT_NODES), Console(highlight=False)
     watch.poll(time.time_ns() // 1_000_000)
     if once or not console.is_terminal:

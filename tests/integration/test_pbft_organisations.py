@@ -1,0 +1,129 @@
+"""Four owners use the tools with their own keys, over the peer ports of real PBFT replicas."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import socket
+from pathlib import Path
+
+import pytest
+from processes import serving, wait
+from test_pbft import patient
+from test_pbft_backups import run
+
+from comitia.clients import admin
+from comitia.clients.admin import call, credentials, peer_address
+from comitia.explorer.cluster_monitor import ClusterMonitor
+from comitia.node.admin.peer_api import MAX_IN_PROGRESS
+from comitia.ops import cluster_status, status_requests
+from comitia.ops.byzantine.certified_backup import CertificationRound
+from comitia.ops.byzantine.trust import Trust, configured
+
+pytestmark = pytest.mark.slow
+
+
+def home(cluster: Path, *keys: str) -> Path:
+    """Return the client.toml of somebody who has only these private `keys`."""
+    directory = cluster / "homes" / "-".join(keys)
+    (directory / "keys").mkdir(parents=True)
+    for name in ("members", *keys):
+        shutil.copy(cluster / "keys" / f"{name}.pem", directory / "keys")
+    text = (cluster / "client.toml").read_text().splitlines()
+    lines = [f'client = "{keys[-1]}"' if line.startswith("client") else line for line in text]
+    (directory / "client.toml").write_text("\n".join(lines))
+    return directory / "client.toml"
+
+
+@pytest.fixture(scope="module")
+def consortium(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("consortium")
+    with serving(cluster := patient(directory)):
+        cluster.client(1).set("owner", "correct")
+        cluster.files = {name: home(directory, name, "c1") for name in ("n1", "n2")}
+        cluster.files["c1"] = home(directory, "c1")  # the gateway is running with this key
+        yield cluster
+
+
+@pytest.fixture(autouse=True)
+def only_peer_ports(consortium, monkeypatch):
+    def refuse(host, port, timeout_s):
+        assert port not in consortium.http.values(), "a tool has tried a replica's HTTP port"
+        raise ConnectionRefusedError("closed")
+
+    def patiently(*request, timeout_s, **limits):
+        return call(*request, timeout_s=60, **limits)
+
+    monkeypatch.setattr(admin, "connect_blocking", refuse)
+    monkeypatch.setattr(status_requests, "call", patiently)
+
+
+def test_a_client_key_shows_the_status_and_nothing_else(consortium, tmp_path):
+    file = consortium.files["c1"]
+    with configured.trusting(Trust.of_client_file(file)):
+        monitor = ClusterMonitor(cluster_status.DEFAULT_NODES)
+        wait(lambda: monitor.poll(1) or monitor.view.verdict == "HEALTHY", "a verdict")
+    assert [member.up for member in monitor.view.members] == [True] * 4
+    refusal = run("backup", tmp_path / "backup", "--client-config", file, code=1)
+    assert "c1 may read only the status" in refusal
+    assert consortium.client(1).get("owner") == b"correct"
+
+
+def test_an_owner_takes_a_backup_and_can_change_nothing(consortium, tmp_path):
+    file = consortium.files["n1"]
+    summary = json.loads(run("backup", tmp_path / "backup", "--client-config", file, "-o", "json"))
+    assert summary["confirmed"] and summary["keys"] >= 1
+    with configured.trusting(trust := Trust.of_client_file(file)):
+        at = peer_address(trust.ports.addresses[2], 2)
+        assert call("GET", at, "/events")[0] == 200
+        for path in ("/members", "/log", "/profile", "/backup", "/excerpts", "/relay/n3/log"):
+            assert call("POST", at, path, {})[0] == 403
+        with pytest.raises(ConnectionError, match="not that of n3"):
+            call("GET", peer_address(trust.ports.addresses[2], 3), "/events")
+
+
+def test_a_rival_who_knows_the_challenge_cannot_spoil_a_backup(consortium, tmp_path):
+    own, rival = (Trust.of_client_file(consortium.files[name]) for name in ("n1", "n2"))
+    addresses = {id: peer_address(at, id) for id, at in own.ports.addresses.items()}
+
+    async def backup():
+        attempt = CertificationRound(addresses, own, download=True)
+        with configured.trusting(own):
+            await attempt.collect_signatures()
+        with configured.trusting(rival):
+            await attempt.release()
+        with configured.trusting(own):
+            await attempt.download(tmp_path / "backup")
+
+    asyncio.run(backup())
+    assert b"correct" in (tmp_path / "backup").read_bytes()
+
+
+def test_a_key_with_too_many_connections_loses_only_its_own(consortium):
+    own, rival = (Trust.of_client_file(consortium.files[name]).ports for name in ("n1", "c1"))
+    at = own.addresses[3]
+    sockets = [own.connect(at, 3, 60)]
+    try:
+        sockets += (rival.connect(at, 3, 60) for _ in range(MAX_IN_PROGRESS + 1))
+        assert is_closed(sockets[1])
+        sockets[0].sendall(b"GET /status?challenge=1 HTTP/1.1\r\nHost: n3\r\n\r\n")
+        assert sockets[0].recv(12) == b"HTTP/1.1 200"
+    finally:
+        for each in sockets:
+            each.close()
+
+
+def is_closed(sock: socket.socket) -> bool:
+    try:
+        return not sock.recv(1)
+    except ConnectionResetError:
+        return True
+
+
+def test_no_password_goes_to_a_peer_port_or_with_a_status_request(consortium, monkeypatch):
+    monkeypatch.setattr(credentials, "password", "secret")
+    with configured.trusting(Trust.of_client_file(consortium.files["n1"])):
+        assert "authorization" in credentials.headers_for("POST", "one:7201")
+        assert "authorization" not in credentials.headers_for("GET", "two:7201")
+        assert "authorization" not in credentials.headers_for("POST", "two:7101/n2")
