@@ -12,14 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Self
 
 from comitia.bft.client_file import read_client_file
+from comitia.bft.receipts import Receipt
 from comitia.bft.replica_links import GatewaySettings, ReplicaLinks
 from comitia.machines.redis import only_reads
 from comitia.machines.reply import Failure, Reply
-from comitia.service.outcome import FailedOutcomes, NotExecuted, Unknown
+from comitia.service.outcome import FailedOutcomes, NotExecuted, ReplyCallback, Unknown
 from comitia.wire.redis import outcomes
 
 
@@ -63,16 +65,32 @@ class BftClient:
         Raises `CommandFailed`, or `KeysError` if another client uses this key; in that case the
         command was not executed.
         """
+        command, gateway = _encoded(words), self._links.gateway
+        ask = gateway.read if only_reads(command) else gateway.write
+        reply = await self._reply(partial(ask, [command], sum(map(len, command))))
+        if isinstance(reply, Failure):
+            raise CommandFailed(reply.text)
+        return reply
+
+    async def call_with_receipt(self, *words: bytes | str | float) -> Receipt:
+        """Like `call`, but return a receipt, which has the reply or the error.
+
+        Also raises `NoReceipt`; the command was executed then.
+        """
+        order = self._links.order_receipt(_encoded(words))
+        await self._reply(partial(self._links.gateway.write_with_receipt, order))
+        return self._links.receipt_of(order)
+
+    async def _reply(self, send: Callable[[ReplyCallback], None]) -> Reply:
+        """Return the replicas' reply to the one command that `send` queues."""
         self._check_key()
-        command = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-        gateway, answer = self._links.gateway, asyncio.get_running_loop().create_future()
+        answer = asyncio.get_running_loop().create_future()
 
         def done(replies: Sequence[Reply] | FailedOutcomes) -> None:
             if not answer.done():  # the caller may have been cancelled
                 answer.set_result(replies)
 
-        ask = gateway.read if only_reads(command) else gateway.write
-        ask([command], sum(map(len, command)), done)
+        send(done)
         replies: Sequence[Reply] | FailedOutcomes = await answer
         reply = replies[0]
         if isinstance(reply, NotExecuted):
@@ -80,10 +98,12 @@ class BftClient:
             raise CommandFailed(outcomes.not_executed("CLUSTERDOWN", reply.text))
         if isinstance(reply, Unknown):
             raise CommandFailed(outcomes.unknown(reply.text))
-        if isinstance(reply, Failure):
-            raise CommandFailed(reply.text)
         return reply
 
     def _check_key(self) -> None:
         if self._following.done() and not self._following.cancelled():
             self._following.result()
+
+
+def _encoded(words: Sequence[bytes | str | float]) -> list[bytes]:
+    return [word if isinstance(word, bytes) else str(word).encode() for word in words]

@@ -22,6 +22,7 @@ import msgspec
 from comitia.bft.messages import (
     MEMBERSHIP_QUERY,
     SEQUENCE_BITS,
+    ReceiptSignature,
     ReplicaInfo,
     ReplicaQuery,
     ReplicaReply,
@@ -30,6 +31,7 @@ from comitia.bft.messages import (
     timestamp,
 )
 from comitia.bft.read_only import ReadOnlyRequests
+from comitia.bft.receipt_signatures import Endorsement, SignatureCollector
 from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_audit import ReplyAudit
 from comitia.bft.reply_quorum import ReplyQuorum
@@ -92,6 +94,25 @@ class ReplicaTransport(Protocol):
         """
 
 
+class ReceiptOrder(PendingBatch):
+    """A batch with one command, whose reply the replicas are to sign.
+
+    A receipt covers a whole request, and must not reveal other callers' commands.
+    """
+
+    def __init__(
+        self, command: Command, is_valid: Callable[[NodeId, ReceiptSignature, bytes], bool]
+    ) -> None:
+        """`is_valid(replica, signature, encoded reply)` verifies a signature."""
+        super().__init__()
+        self.command, self.is_valid = command, is_valid
+        self.endorsement: Endorsement | None = None
+        """The signatures, when the reply is delivered; None if too few replicas have signed."""
+
+    def has_room(self, size: int) -> bool:
+        return False
+
+
 class Gateway:
     """The PBFT client, as a `Backend` for front ends such as the Redis listener.
 
@@ -122,6 +143,8 @@ class Gateway:
         self.intake.expire_overdue = self._fail_timed_out
         self._waiting: deque[PendingBatch] = deque()
         self._in_flight: PendingBatch | None = None
+        self._collector: SignatureCollector | None = None
+        """Holds back the next request, since the replicas sign only for the latest one."""
         self._send: Callable[[], None] = lambda: None
         self._votes = ReplyQuorum(self.needed)
         self._audit = ReplyAudit(replicas.ask)
@@ -155,6 +178,15 @@ class Gateway:
             self._waiting.append(PendingBatch(_now_ms(), self.intake.size))
         self._waiting[-1].add(commands, size, done)
         self.intake.add_commands(len(commands), size)
+        self._wake()
+
+    def write_with_receipt(self, order: ReceiptOrder, done: ReplyCallback) -> None:
+        """Like `write`; `order` has its `endorsement` when `done` gets the reply."""
+        size = sum(map(len, order.command))
+        order.since_ms, order.bytes_ahead = _now_ms(), self.intake.size
+        order.add([order.command], size, done)
+        self._waiting.append(order)
+        self.intake.add_commands(1, size)
         self._wake()
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
@@ -216,7 +248,11 @@ class Gateway:
         """Return whether something can be sent now: queued reads while no read-only query is in
         flight, or a queued batch while no ordered request is.
         """
-        return self._reads.due or (self._in_flight is None and bool(self._waiting))
+        return self._reads.due or self._may_begin
+
+    @property
+    def _may_begin(self) -> bool:
+        return self._in_flight is None and self._collector is None and bool(self._waiting)
 
     @property
     def _may_send(self) -> bool:
@@ -247,7 +283,7 @@ class Gateway:
         if self._may_send:
             if self._reads.due:
                 self._read()
-            if self._in_flight is None and self._waiting:
+            if self._may_begin:
                 if self._linger.waits():
                     self._scheduled = True
                     asyncio.get_running_loop().call_later(PAUSE_S, self._turn)
@@ -366,6 +402,10 @@ class Gateway:
             return  # malformed, so the sender is Byzantine
         if src not in self._replica_set.members:
             return
+        if reply.receipt is not None:
+            if self._collector is not None and reply.timestamp == self._timestamp:
+                self._collector.add(src, reply.receipt, self._replicas.connected)
+            return
         (self._lapsed.add if reply.lapsed else self._lapsed.discard)(src)
         if reply.timestamp == MEMBERSHIP_QUERY:
             self._on_members(src, reply)
@@ -380,7 +420,9 @@ class Gateway:
             return
         agreed = self._votes.agreed
         packed = self._votes.add(src, reply)
-        if packed and self._registered:
+        if packed and self._registered and isinstance(self._in_flight, ReceiptOrder):
+            self._collect_signatures(self._in_flight, packed)
+        elif packed and self._registered:
             self._settle(unpack_replies(packed))
         elif packed:
             self._registered = True
@@ -463,6 +505,26 @@ class Gateway:
         if not batch.commands:
             self._remove_lapsed()
 
+    def _collect_signatures(self, order: ReceiptOrder, packed: bytes) -> None:
+        """Have the replicas sign the agreed reply `packed`, and then deliver it."""
+
+        def done(endorsement: Endorsement | None) -> None:
+            self._collector, order.endorsement = None, endorsement
+            self._answer(order, unpack_replies(packed))
+
+        self.answered += 1
+        self._linger.answered()
+        self._end()
+        query = encode(ReplicaQuery(self._timestamp, wants_receipt=True))
+        self._collector = SignatureCollector(
+            packed,
+            self._replica_set.members,
+            self._replica_set.quorum,
+            lambda id: self._replicas.ask(query, id),
+            lambda id, signed: order.is_valid(id, signed, packed),
+            done,
+        )
+
     def _answer(self, batch: PendingBatch, replies: Sequence[Reply]) -> None:
         self.intake.answered(len(batch.commands), batch.size)
         self._heard = True
@@ -529,6 +591,8 @@ class Gateway:
     def end(self) -> None:
         """Fail all waiting and future commands, because the replicas will not answer any more."""
         self.intake.deadline_ms = 0
+        if self._collector is not None:
+            self._collector.finish()
         self._fail_timed_out()
 
     def _is_late(self, batch: PendingBatch) -> bool:

@@ -39,6 +39,8 @@ class ReplicaQuery(Record):
     """The configuration whose members should execute the read-only commands."""
     dispute: tuple[Attestation, ...] = ()
     """Conflicting attestations for the replica to judge, in place of a query."""
+    wants_receipt: bool = False
+    """Whether the replica should answer with a `ReceiptSignature`, in place of the replies."""
 
 
 MEMBERSHIP_QUERY = 0
@@ -59,6 +61,14 @@ class Membership(Record):
 
     epoch: int
     members: tuple[ReplicaInfo, ...]
+
+
+class ReceiptSignature(Record):
+    """A replica's part of a receipt: see `receipt_signatures.py`."""
+
+    slot: int
+    time_ms: int
+    signature: bytes
 
 
 class ReplicaReply(Record):
@@ -84,6 +94,8 @@ class ReplicaReply(Record):
     """
     attestation: Attestation | None = None
     """The replica's signature of the digest, for an ordered request: see `reply_audit.py`."""
+    receipt: ReceiptSignature | None = None
+    """The answer to `ReplicaQuery.wants_receipt`; of the other fields, only `timestamp` counts."""
 
 
 encode = msgspec.msgpack.Encoder().encode

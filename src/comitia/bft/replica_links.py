@@ -6,10 +6,13 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
-from comitia.bft.gateway import Gateway
-from comitia.bft.messages import ReplicaInfo
+from comitia.bft.gateway import Gateway, ReceiptOrder
+from comitia.bft.messages import ReceiptSignature, ReplicaInfo
+from comitia.bft.receipt_signatures import Execution
+from comitia.bft.receipts import NoReceipt, Receipt
 from comitia.bft.replica_tracking import witnesses_needed
 from comitia.kernel import Codec, NodeId, replace
+from comitia.machines.state_machine import Command
 from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.storage.wal_segment import Identity
@@ -149,6 +152,26 @@ class ReplicaLinks(LinkOwner):
         self._members = tuple(members)
         log.info("members", of=", ".join(map(name_of, members)))
         self.links.book.update([*came, *(replace(place, gone=True) for place in left)], wall_ms())
+
+    def order_receipt(self, command: Command) -> ReceiptOrder:
+        """Return the argument of `Gateway.write_with_receipt`."""
+
+        def is_valid(replica: NodeId, signed: ReceiptSignature, reply: bytes) -> bool:
+            cluster, client = self._cluster, self._ring.id
+            execution = Execution.of(cluster, client, signed.slot, signed.time_ms, command, reply)
+            keys = Ed25519.of(b"", self._ring.public)  # with those of newcomers
+            return keys.verify(replica, execution.signed_bytes, signed.signature)
+
+        return ReceiptOrder(command, is_valid)
+
+    def receipt_of(self, order: ReceiptOrder, kind: type | None = None) -> Receipt:
+        """Return the receipt for an `order` that has its reply.  Raises NoReceipt."""
+        if order.endorsement is None:
+            raise NoReceipt(
+                "the command was executed, but too few replicas have signed a receipt: they are "
+                "down, have just restarted, or run an older version"
+            )
+        return Receipt.of(self._cluster, self._ring.id, order.command, order.endorsement, kind)
 
     def on_report(self, peer: NodeId, report: PeerReport) -> None:
         self.gateway.on_report(peer, report.now_ms, report.supported_level)

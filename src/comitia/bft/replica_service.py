@@ -26,6 +26,7 @@ from comitia.bft.messages import (
     pack,
     timestamp,
 )
+from comitia.bft.receipt_signatures import ReceiptSigner
 from comitia.bft.replica_tracking import designated_replier
 from comitia.bft.replica_votes import ReplicaVoter, apply_vote, decode_vote
 from comitia.kernel import NodeId, Propose, Request, Slot
@@ -137,6 +138,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         self._pending_reads: dict[int, list[tuple[NodeId, ReplicaQuery]]] = {}
         self._disputes: deque[Dispute] = deque(maxlen=MAX_DISPUTES)
         self._tentative: dict[Slot, TentativeBatch] = {}
+        self._receipts = ReceiptSigner()
         self._voter: ReplicaVoter | None = None
         self._certifier: LevelCertifier | None = None
         self.contents = _DiagnosedContents(self.diagnosis)
@@ -202,10 +204,23 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         if early is not None:
             assert early.value == value, f"slot {slot} was foreseen to be another batch"
             return
-        super().apply(slot, value)
+        batch = decode_raw_batch(value)
+        self._execute_entry(slot, value, batch)
         if (vote := decode_vote(value)) is not None:
             apply_vote(self.machine, vote)
-        self._reply_to_client(decode_raw_batch(value))
+        self._reply_to_client(batch)
+
+    def _execute_entry(self, slot: Slot, value: bytes, batch: RawBatch | None) -> None:
+        """Apply `value`, and keep what a receipt for its `batch` needs."""
+        if batch is None or batch.origin > 0:
+            super().apply(slot, value)
+            return
+        # A hostile client may repeat a batch's number with other commands, and get the old replies.
+        number = batch.origin, batch.incarnation, batch.sequence
+        is_new = self.sessions.replies(*number) is None
+        super().apply(slot, value)
+        if is_new and self.sessions.replies(*number) is not None:
+            self._receipts.on_executed(batch, slot, self.sessions.time_ms)
 
     def _reply_to_client(self, batch: RawBatch | None) -> None:
         """Send the replies to the executed `batch` to the gateway (PBFT client) that submitted it.
@@ -254,13 +269,14 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         )
         follows = self.member and slot == self.host.applied + len(self._tentative) + 1
         if batch is not None and batch.origin < 0 and follows and not watched:
-            super().apply(slot, value)
+            self._execute_entry(slot, value, batch)
             at = timestamp(batch.incarnation, batch.sequence)
             self._tentative[slot] = TentativeBatch(value, batch.origin, at, vote)
             self._reply_to_client(batch)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self._tentative.clear()
+        self._receipts.forget()
         super().restore(chunks)
 
     def _is_replier(self, number: int) -> bool:
@@ -287,6 +303,8 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             self.host.wake()
         elif ask.timestamp == MEMBERSHIP_QUERY:
             self._send_membership(src)
+        elif ask.wants_receipt:
+            self._send_receipt(src, ask.timestamp)
         elif ask.commands:
             self._new_reads.append((src, ask))
             self.host.wake()
@@ -363,6 +381,17 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         # A replica that was restored from a snapshot lacks long replies, and must not sign that.
         is_original = replies is not None and NOT_KEPT not in replies[:1]
         self._send(client, timestamp, packed, fully, newest, vote, is_original)
+
+    def _send_receipt(self, client: NodeId, timestamp: int) -> None:
+        """Sign the replies to the latest request of `client`, once it has committed."""
+        node, replies = self.host.node, self.sessions.replies(client, *batch_of(timestamp))
+        is_tentative = any(each.client == client for each in self._tentative.values())
+        if replies is None or is_tentative or not isinstance(node, PbftReplica):
+            return
+        cluster = node.options.cluster
+        if signed := self._receipts.sign(node.keys, cluster, client, timestamp, pack(replies)):
+            reply = ReplicaReply(timestamp, b"", None, 0, 0, receipt=signed)
+            self.host.send_application(client, encode(reply))
 
     def _attest(
         self, client: NodeId, timestamp: int, vote: bytes, result: bytes

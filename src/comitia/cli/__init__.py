@@ -39,6 +39,7 @@ TASKS = {
         "skip",
         "backup",
         "restore",
+        "receipt",
         "import",
         "compare",
         "export",

@@ -167,6 +167,13 @@ class MethodProxy(BoundQuery[Any, Any]):
         return value
 
 
+def prepare_call(method: object, args: Any, kwargs: Any) -> tuple[ObjectAccess, CallKind, Command]:
+    """Return where and what a call of a proxy's `method` would send.  Raises TypeError."""
+    if not isinstance(method, MethodProxy):
+        raise TypeError(f"{method!r} is no method of a replicated object")
+    return method._access, method._kind, method._command(args, kwargs)
+
+
 def _method(reopen: ReopenCall, name: str) -> Any:
     """Unpickle a `MethodProxy`: reopen the object and return its method `name`."""
     open, arguments = reopen

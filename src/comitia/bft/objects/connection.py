@@ -7,23 +7,26 @@ import atexit
 import os
 import threading
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import ParamSpec, TypeVar, cast
 from weakref import WeakSet
 
 from comitia.bft.client_file import read_client_file
+from comitia.bft.gateway import ReceiptOrder
 from comitia.bft.objects.calls import APPLICATION, VERSION
 from comitia.bft.objects.client import ClientCodec, TryAgain, interpret, reply_or_error
+from comitia.bft.receipts import Receipt
 from comitia.bft.replica_links import ReplicaLinks
 from comitia.embedded import machine as embedded_machine
-from comitia.embedded.call import CallKind, OnReply, PendingCall
+from comitia.embedded.call import CallKind, CallTimeout, OnReply, PendingCall
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.lifecycle import check_class
-from comitia.embedded.proxy import ObjectProxy
+from comitia.embedded.proxy import ObjectProxy, prepare_call
+from comitia.embedded.timeouts import left_s
 from comitia.machines.state_machine import Command
 from comitia.node.tls.keyring import KeysError
 from comitia.service.outcome import Outcome
@@ -31,6 +34,7 @@ from comitia.system.event_loop import run
 from comitia.system.logging import Logger
 
 T = TypeVar("T")
+P = ParamSpec("P")
 
 RETRY_S = 0.02
 
@@ -59,6 +63,25 @@ def connect(kind: type[T], config: str | os.PathLike[str], client: str | None = 
         return cast(T, ObjectProxy(connection, kind, (connect, arguments), codec))
 
 
+def call_with_receipt(method: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> Receipt:
+    """Call a `method` of a proxy from `connect`, and return the replicas' signed receipt.
+
+    `Receipt.result` returns or raises what the method has.  This function raises NotExecuted and
+    OutcomeUnknown like any call, and NoReceipt if the call was executed but not signed.
+    """
+    connection, kind, command = prepare_call(method, args, kwargs)
+    if not isinstance(connection, Connection):
+        raise TypeError("only PBFT replicas sign receipts: use a proxy from comitia.bft.connect")
+    return connection.receipt_for(kind, command)
+
+
+class _CallWithReceipt(PendingCall):
+    """A call whose reply the replicas are to sign."""
+
+    order: ReceiptOrder
+    """That of the latest attempt."""
+
+
 @atexit.register
 def _end_connections() -> None:
     """Stop all threads: uvloop crashes the process if it calls into a finalized interpreter."""
@@ -79,7 +102,7 @@ class Connection:
 
     def __init__(self, kind: type, path: Path, client: str | None) -> None:
         Logger.to_logging = True
-        self._name, self._process = kind.__name__, os.getpid()
+        self._kind, self._name, self._process = kind, kind.__name__, os.getpid()
         self.settings = read_client_file(path, client)
         self.users: WeakSet[object] = WeakSet()
         self._closed = self._waking = False
@@ -101,19 +124,32 @@ class Connection:
     def submit(
         self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
     ) -> PendingCall:
-        if self.closed:
-            raise NotExecuted("this proxy is closed, or is from before a fork: connect again")
         if command == embedded_machine.VERSION:
             command = [APPLICATION, VERSION]
         elif command[0].startswith(b"."):
             command = [APPLICATION, *command]
         call = PendingCall(kind, command, within_s, on_reply)
+        self._enqueue(call)
+        return call
+
+    def receipt_for(self, kind: CallKind, command: Command) -> Receipt:
+        """Call a method, and wait for the receipt."""
+        call = _CallWithReceipt(kind, [APPLICATION, *command], left_s())
+        self._enqueue(call)
+        try:
+            call.wait()
+        except CallTimeout as late:
+            raise self.timeout_error(call) from late
+        return self.links.receipt_of(call.order, self._kind)
+
+    def _enqueue(self, call: PendingCall) -> None:
+        if self.closed:
+            raise NotExecuted("this proxy is closed, or is from before a fork: connect again")
         self._queue.append(call)
         if not self._waking:
             self._waking = True
             with suppress(RuntimeError):  # another thread has just closed it; the call times out
                 self._loop.call_soon_threadsafe(self._take_queue)
-        return call
 
     def timeout_error(self, call: PendingCall) -> Exception:
         reason = "too few replicas gave the same reply in time; see comitia status"
@@ -180,6 +216,10 @@ class Connection:
         within_ms = int(min(call.left_s, threading.TIMEOUT_MAX) * 1000)
         gateway.intake.deadline_ms = max(gateway.intake.deadline_ms, within_ms)
         call.submitted = True
+        if isinstance(call, _CallWithReceipt):
+            call.order = self.links.order_receipt(call.command)
+            gateway.write_with_receipt(call.order, partial(self._on_answer, call))
+            return
         # Queries of the object are ordered; those of locks need not be.
         unordered = call.kind == "query" and call.command[0] != APPLICATION
         send = gateway.read if unordered else gateway.write

@@ -307,6 +307,15 @@ def certificates_in(path: Path) -> dict[NodeId, bytes]:
     return certificates
 
 
+def replica_keys(path: Path) -> dict[NodeId, bytes]:
+    """Return the replicas' public keys in a members.pem, or in its directory.  Raises KeysError."""
+    path = path if path.is_file() else path / MEMBERS
+    keys = {id: public_in(der) for id, der in certificates_in(path).items() if id > 0}
+    if not keys:
+        raise KeysError(f"{path} has no certificate of a replica")
+    return keys
+
+
 def _read_seed(path: Path) -> bytes:
     """Read an Ed25519 private key from the file at `path`, and return its 32-byte seed.
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from comitia.clients.admin import credentials
 from comitia.node.admin.attestation import SignedStatement, signed_bytes
-from comitia.node.tls.keyring import MEMBERS, Keyring, KeysError, certificates_in, public_in
+from comitia.node.tls.keyring import MEMBERS, Keyring, KeysError, replica_keys
 from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.errors import OperationError
 
@@ -38,10 +38,7 @@ class Trust:
     def of_keys(cls, directory: Path) -> Trust:
         """Trust all replicas in the `members.pem` of `directory`.  Raises KeysError."""
         path = directory if directory.is_file() else directory / MEMBERS
-        keys = {id: public_in(der) for id, der in certificates_in(path).items() if id > 0}
-        if not keys:
-            raise KeysError(f"{path} has no certificate of a replica")
-        return cls(keys, f"in {path}")
+        return cls(replica_keys(path), f"in {path}")
 
     @classmethod
     def of_client_file(cls, path: Path) -> Trust:
