@@ -7,13 +7,15 @@ write and read them singly, and 8 replicate them in batches of 100.  At last, on
 long polls of one member.
 
 For views, the time of indexing runs from the write of the design document until every member has
-answered a query.  Then 8 clients send each kind of query.
+answered a query.  Then 8 clients send each kind of query.  The processor time of a query is that of
+all servers' processes.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import os
 import resource
 import shutil
 import sys
@@ -26,11 +28,12 @@ from random import Random
 from typing import Any
 from urllib.parse import urlencode
 
-from harness import argument_parser, loopback
+from harness import argument_parser, cpu_seconds, loopback
 
 from comitia.clients.couchdb import CouchClient
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_ports
+from comitia.system.process_usage import process_tree
 
 BODY = {"text": "x" * 100}
 CUSTOMERS = 1000
@@ -131,6 +134,10 @@ async def measure_indexing(server: str, ports: list[int], admin: Any, documents:
             client.disconnect()
 
 
+def servers_cpu_seconds() -> float:
+    return sum(map(cpu_seconds, process_tree(os.getpid())[1:]))
+
+
 async def measure_queries(server: str, ports: list[int], seconds: float) -> None:
     def querying(reduction: str, **options: Any) -> Callable[[CouchClient], Awaitable[int]]:
         async def step(client: CouchClient) -> int:
@@ -153,9 +160,10 @@ async def measure_queries(server: str, ports: list[int], seconds: float) -> None
         "a write, then a range with _sum": write_and_query,
     }
     for label, step in steps.items():
-        print(
-            f"{server}: {label}: {await rate(ports, 8, seconds, step):,.0f} queries/s", flush=True
-        )
+        start_s, used_s = time.monotonic(), servers_cpu_seconds()
+        found = await rate(ports, 8, seconds, step)
+        cost_ms = 1000 * (servers_cpu_seconds() - used_s) / (found * (time.monotonic() - start_s))
+        print(f"{server}: {label}: {found:,.0f} queries/s, {cost_ms:.1f} ms each", flush=True)
 
 
 async def measure_all(server: str, nodes: list[Any], arguments: Namespace, feeds: int) -> None:
