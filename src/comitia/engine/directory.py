@@ -17,6 +17,8 @@ CHECKSUMS, JOURNAL = "-checksums", "-redo."
 """These follow `SUFFIX` in the files of `comitia.engine.pages`; a journal also has a number."""
 COPIED_SUFFIXES = SUFFIX, WAL_SUFFIX, SUFFIX + CHECKSUMS, f"{SUFFIX}{JOURNAL}1"
 """Those of the files that a snapshot may have."""
+SNAPSHOTS_SUFFIX = SUFFIX + "-snapshots"
+"""This file has a byte for each snapshot that a derived database has outlasted."""
 DATABASE_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 """Names have no capitals, because some file systems would take two of them for one file."""
 LOCK_TIMEOUT_S = 30.0

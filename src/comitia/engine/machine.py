@@ -65,7 +65,8 @@ class EngineMachine(FileOwner):
     """`due` is never true, so the journal of a stalled machine omits other services' batches."""
     derived_databases: tuple[str, ...] = ()
     """The files that each member derives from its own databases.  They are in no snapshot, and stay
-    if a snapshot only advances the state.  A repair moves them away with the whole directory.
+    if a snapshot only advances the state; see `directory.SNAPSHOTS_SUFFIX`.  A repair moves them
+    away with the whole directory.
     """
     content_format = "rows 1"
     supported_level = level = 0  # the multiplexer keeps the feature level

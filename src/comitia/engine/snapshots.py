@@ -11,7 +11,7 @@ import contextlib
 import errno
 import os
 from collections import deque
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -98,7 +98,7 @@ def chunks_of(header: bytes, readers: Sequence[FileReader]) -> Iterator[bytes]:
         yield from reader.chunks()
 
 
-def unpack(chunks: Iterable[bytes], header: Header, into: Path, kept: Container[str] = ()) -> int:
+def unpack(chunks: Iterable[bytes], header: Header, into: Path, kept: Collection[str] = ()) -> int:
     """Replace the database files in the directory `into` by those in `chunks`; return their size.
 
     The files of the databases in `kept` stay.  A crash in between does no harm: the member then
@@ -111,6 +111,8 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path, kept: Container[
     try:
         with contextlib.ExitStack() as opened:
             opened.callback(os.close, directory.lock(into))
+            for name in kept:
+                _count_snapshot(into, name)
             for path in directory.database_files(into):
                 if path.name.partition(directory.SUFFIX)[0] not in kept:
                     path.unlink()
@@ -134,6 +136,15 @@ def unpack(chunks: Iterable[bytes], header: Header, into: Path, kept: Container[
             for path in directory.database_files(into):
                 path.unlink()
         raise FileError(f"{into}: a snapshot cannot be unpacked: {error}") from error
+
+
+def _count_snapshot(into: Path, derived: str) -> None:
+    """Record durably that a derived database may no longer match the files that it came from."""
+    if (into / (derived + directory.SUFFIX)).exists():
+        with open(into / (derived + directory.SNAPSHOTS_SUFFIX), "ab", 0, opener=_private) as file:
+            file.write(b".")
+            sync(file.fileno())
+        sync_directory(into)
 
 
 def _private(path: str, flags: int) -> int:

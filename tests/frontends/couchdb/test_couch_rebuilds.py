@@ -6,11 +6,14 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import apsw
 import pytest
 from couch_cluster import Client, CouchCluster, couch_cluster
-from couch_views import define, ids, store
+from couch_views import define, ids, pairs, store
 from timeouts import wait
 
+from comitia.engine.couchdb.executor import CouchExecutor
+from comitia.engine.couchdb.views import verification
 from comitia.engine.couchdb.views.indexer import Indexer
 from comitia.frontends.couchdb import rebuilds
 
@@ -59,6 +62,61 @@ def test_an_index_outlasts_a_snapshot_of_its_own_history_only(tmp_path: Path) ->
         again.put("later")
         reinstall(cluster, older)
         assert (indexed_seq(db), ids(db, stale="ok")) == (0, "abc")
+
+
+DIVERGENCES = {
+    "another body": """UPDATE revs SET body = CAST('{"key":9}' AS BLOB) WHERE doc = 3""",
+    "a lost document": "DELETE FROM docs WHERE id = 'b'",
+    "a surplus document": """
+        INSERT INTO docs SELECT db, 'x', 0, 1.5, gen, hash, 0 FROM docs WHERE id = 'b';
+        INSERT INTO revs SELECT db, 0, gen, hash, NULL, 1, 0, NULL, body FROM revs WHERE doc = 3""",
+}
+
+
+@pytest.mark.parametrize("divergence", DIVERGENCES)
+def test_rows_of_wrong_documents_do_not_outlast_the_snapshot_that_corrects_these(
+    divergence: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verification, "STEP_DOCUMENTS", 2)
+    writers: list[apsw.Connection] = []
+    initialize = CouchExecutor.__init__
+
+    def recorded(executor: CouchExecutor, database: Any) -> None:
+        writers.append(database.writer)
+        initialize(executor, database)
+
+    async def diverge() -> None:
+        writers[-1].execute(DIVERGENCES[divergence])
+
+    monkeypatch.setattr(CouchExecutor, "__init__", recorded)
+    with couch_cluster(tmp_path) as cluster:
+        db, correct = cluster.client().new_database(), [(1, None), (2, None), (3, None)]
+        define(db)
+        store(db, a={"key": 1}, b={"key": 2}, c={"key": 3})
+        snapshot = reinstall(cluster)
+        cluster.run(diverge())
+        assert pairs(db) != correct
+        reinstall(cluster, snapshot)
+        assert pairs(db, stale="ok") == correct
+
+
+def test_changes_that_an_index_has_not_seen_cost_no_rebuild_after_a_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verification, "STEP_DOCUMENTS", 2)
+    with couch_cluster(tmp_path) as cluster:
+        db = cluster.client().new_database()
+        define(db)
+        a, b, c = (db.put(id) for id in "abc")
+        db.ok("DELETE", f"/c?rev={c}")
+        db.merge("d", 1, "a")
+        db.merge("d", 1, "b")
+        assert ids(db) == "abd"
+        db.put("a", _rev=a, key=1)
+        db.ok("DELETE", f"/b?rev={b}")
+        db.put("e")
+        reinstall(cluster)
+        assert (ids(db, update=False), ids(db)) == ("abd", "dea")
 
 
 def test_a_member_that_rebuilds_is_up_unless_another_is_better_off(tmp_path: Path) -> None:

@@ -1,7 +1,8 @@
 """The file with all indexes of a member.  Its damage costs a rebuild, and never stops the engine.
 
 It outlasts a snapshot, which only continues the history that the indexes have followed.  Another
-history has another epoch, and so other signatures (docs/adr/0015).
+history has another epoch, and so other signatures (docs/adr/0015).  But the snapshot may replace
+documents that were wrong, so each index is then verified before it is used again.
 """
 
 from __future__ import annotations
@@ -17,19 +18,24 @@ import apsw
 from comitia.engine.checksummed_database import ChecksummedDatabase
 from comitia.engine.couchdb.machine import INDEX_FILE
 from comitia.engine.database import DAMAGE
-from comitia.engine.directory import SUFFIX
+from comitia.engine.directory import SNAPSHOTS_SUFFIX, SUFFIX
 from comitia.machines.file_owner import FileDamaged
 from comitia.system.logging import Logger
 from comitia.wire.couchdb.errors import unavailable
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 """A member rebuilds a file of any other format."""
 WRITER_CACHE_KIB: Final = 8192
 SCHEMA: Final = """
 -- `store.Index` explains `seq` and `complete_seq`.  A discarded index has no `db`.
 CREATE TABLE indexes(
     id INTEGER PRIMARY KEY AUTOINCREMENT, db, signature TEXT,
-    seq DEFAULT 0, complete_seq DEFAULT 0, bytes DEFAULT 0, UNIQUE(db, signature));
+    seq DEFAULT 0, complete_seq DEFAULT 0, bytes DEFAULT 0, is_verified DEFAULT 1,
+    UNIQUE(db, signature));
+-- The checksum of each document as the maps have seen it, under the index's first view.
+CREATE TABLE sources(view, doc, checksum, PRIMARY KEY(view, doc)) WITHOUT ROWID;
+-- How many snapshots `is_verified` accounts for.
+CREATE TABLE snapshots AS SELECT 0 AS count;
 CREATE TABLE rows(
     view, position BLOB, doc, id TEXT, key BLOB, value BLOB, PRIMARY KEY(view, position))
     WITHOUT ROWID;
@@ -173,10 +179,20 @@ class IndexFile:
                 writer.execute(f"BEGIN; {SCHEMA} PRAGMA user_version = {FORMAT}; COMMIT")
             elif found != FORMAT:
                 raise FileDamaged(f"{database.path} has the format {found}")
+            self._note_snapshots(writer)
         except BaseException:
             database.close()
             raise
         return database
+
+    def _note_snapshots(self, writer: apsw.Connection) -> None:
+        """Mark all indexes as unverified if the member has installed another snapshot."""
+        counter = self._path.with_suffix(SNAPSHOTS_SUFFIX)
+        count = counter.stat().st_size if counter.exists() else 0
+        if writer.execute("SELECT count FROM snapshots").get != count:
+            with writer:
+                writer.execute("UPDATE indexes SET is_verified = 0")
+                writer.execute("UPDATE snapshots SET count = ?", (count,))
 
     def _remove(self) -> None:
         with self._reader_left:

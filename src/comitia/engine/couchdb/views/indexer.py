@@ -25,6 +25,7 @@ from comitia.engine.couchdb.views.index_file import IndexFile, IndexFileUnusable
 from comitia.engine.couchdb.views.spool import Spool
 from comitia.engine.couchdb.views.updater import FIRST_BATCH_CHANGES, RETRY_S, Updater, has_space
 from comitia.engine.couchdb.views.view import View
+from comitia.system.logging import Logger
 from comitia.wire.couchdb.documents import DESIGN
 from comitia.wire.couchdb.errors import CouchError, unavailable
 
@@ -32,6 +33,8 @@ T = TypeVar("T")
 
 PROCESSES: Final = 2
 REPORTED_INDEXES: Final = 100
+
+log = Logger("comitia")
 
 
 class Indexer:
@@ -52,7 +55,7 @@ class Indexer:
         self._postponed: set[int] = set()
         self._requested: set[IndexKey] = set()
         self._missing: dict[IndexKey, bool] | None = None
-        """The indexes that this member must rebuild, each with whether it does so unasked.
+        """The indexes that this member must rebuild or verify, each with whether it does so unasked.
 
         Those of later design documents are not among them, since all members begin these together.
         None until `_survey` has run: any index may be missing then.
@@ -88,7 +91,7 @@ class Indexer:
                 with self._file.read() as transaction:
                     index = self._find(reader, transaction, definition, db_seq)
                     needed = seq if self._missing is missing else max(seq, 1)  # a new file
-                    if index is not None and index.complete_seq >= needed:
+                    if index is not None and index.is_verified and index.complete_seq >= needed:
                         number = index.view_number(ordinal)
                         yield View(transaction, number, index.complete_seq, reader.reserve)
                         return
@@ -160,7 +163,8 @@ class Indexer:
         with reader.tables(read.db) as tables:
             definition = self.definitions.get(tables, read.design)
         seq = min(read.seq, tables.seq)
-        return self._step(reader, definition, seq).complete_seq >= seq
+        index = self._step(reader, definition, seq)
+        return index.is_verified and index.complete_seq >= seq
 
     def _step(self, reader: SnapshotReader, definition: Definition, seq: int | None) -> store.Index:
         """Work on an index, unless it reflects `seq`; None asks for all work that is left."""
@@ -170,14 +174,18 @@ class Indexer:
             with reader.tables(db) as tables:
                 db_seq = tables.seq
             index = self._find(reader, transaction, definition, db_seq)
+            if index is not None and not index.is_verified:
+                index = self._verify(reader, transaction, definition, index)
+                if index is not None and not index.is_verified:
+                    return index, None
             if index is None:
+                self.updaters.pop(key, None)
                 if self._missing is not None and store.find(transaction, db, signature):
-                    self._missing = self._missing | {key: True}  # it was ahead of its database
+                    self._missing = self._missing | {key: True}  # it did not match its database
                 index = store.create(transaction, db, signature, len(definition.names))
             if seq is not None and index.complete_seq >= seq:
                 return index, None
-            new = Updater(definition, self._update_sandboxes, self._file.directory, index.seq)
-            updater = self.updaters.setdefault(key, new)
+            updater = self._updater(definition, index)
             if seq is not None and seq <= index.seq:
                 updater.complete_soon(index)
             if index.seq < db_seq:
@@ -199,6 +207,29 @@ class Indexer:
             if key in self.updaters:  # the background goes on if the client does not wait
                 self.note_changes([db])
         return index
+
+    def _updater(self, definition: Definition, index: store.Index) -> Updater:
+        new = Updater(definition, self._update_sandboxes, self._file.directory, index.seq)
+        return self.updaters.setdefault(definition.key, new)
+
+    def _verify(
+        self,
+        reader: SnapshotReader,
+        transaction: Transaction,
+        definition: Definition,
+        index: store.Index,
+    ) -> store.Index | None:
+        """Take a step of the verification, and return the state of the index unless it is wrong."""
+        verification = self._updater(definition, index).verification
+        is_correct = verification.step(reader, transaction, definition, index)
+        if is_correct is None:
+            return index
+        if not is_correct:
+            design = f"{definition.origin.db_name}/{definition.id}"
+            log.warning("rebuilding an index that came from other documents", design=repr(design))
+            return None
+        store.mark_verified(transaction, index)
+        return store.find(transaction, *definition.key)
 
     def _write(self, work: Callable[[Transaction], T]) -> T:
         """Do `work` in a transaction; if the file turns out to be damaged, again in a new file."""

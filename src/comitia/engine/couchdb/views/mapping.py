@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 import msgspec
 
@@ -48,6 +49,11 @@ class Change(NamedTuple):
     text: bytes | None
     """The JSON that the maps see, unless they skip the document."""
 
+    @property
+    def checksum(self) -> int:
+        """The checksum of all that the document's rows depend on."""
+        return crc32(self.text or b"")
+
 
 class Failure(NamedTuple):
     """A change that the maps cannot process."""
@@ -70,6 +76,12 @@ def read_moved(
         SELECT id FROM docs INDEXED BY changes
         WHERE db = ?1 AND seq > ?2 AND doc <= ?2 AND id > ?3 ORDER BY id LIMIT ?4) ORDER BY id"""
     return _as_changes(tables, definition, tables.sql(query, (tables.db, seq, after_id, limit)))
+
+
+def read_by_id(tables: Tables, definition: Definition, after_id: str, limit: int) -> list[Change]:
+    """Return the next documents by id, including the deleted ones."""
+    query = f"{_WINNERS} AND id > ?2 ORDER BY id LIMIT ?3"
+    return _as_changes(tables, definition, tables.sql(query, (tables.db, after_id, limit)))
 
 
 def _as_changes(tables: Tables, definition: Definition, rows: Iterable[Any]) -> list[Change]:
@@ -118,6 +130,7 @@ class BatchBuilder:
                     return self._failure(change, error)
             if change.doc <= self._index.seq:
                 batch.replaced.append(change.doc)
+            batch.checksums[change.doc] = change.checksum
             self.added.append(change)
             if batch.size > BATCH_BYTES or len(batch.rows) > BATCH_ROWS:
                 break

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -28,6 +28,10 @@ class Index(NamedTuple):
     missing from the feed once a later one has replaced it.
     """
     bytes: int
+    is_verified: bool = True
+    """False after a snapshot, until the index is known to come from the snapshot's documents.
+    `complete_seq` is 0 meanwhile.
+    """
 
     def view_number(self, ordinal: int) -> int:
         """Return the number in the file of one of the views."""
@@ -58,11 +62,14 @@ class Batch:
     size: int = 0
     """The bytes of their positions, keys and values."""
     omissions: list[Omission] = field(default_factory=list)
+    checksums: dict[int, int] = field(default_factory=dict)
+    """Those of the documents, by number."""
 
 
 def find(transaction: Transaction, db: int, signature: str) -> Index | None:
     """Return an index, if it exists."""
-    query = "SELECT id, seq, complete_seq, bytes FROM indexes WHERE db = ? AND signature = ?"
+    columns = "id, seq, iif(is_verified, complete_seq, 0), bytes, is_verified"
+    query = f"SELECT {columns} FROM indexes WHERE db = ? AND signature = ?"
     found = transaction.execute(query, db, signature)
     return Index(*found[0]) if found else None
 
@@ -86,6 +93,8 @@ def apply(transaction: Transaction, index: Index, views: int, batch: Batch) -> I
         ((index.view_number(ordinal), doc) for ordinal in range(views) for doc in batch.replaced),
     )
     _replace_omissions(transaction, index, batch)
+    sources = ((index.view_number(0), *each) for each in batch.checksums.items())
+    transaction.execute_many("REPLACE INTO sources VALUES (?, ?, ?)", sources)
     batch.rows.sort()
     transaction.execute_many("INSERT INTO rows VALUES (?, ?, ?, ?, ?, ?)", batch.rows)
     old, new = [row[:2] for row in removed], [row[:2] for row in batch.rows]
@@ -98,7 +107,7 @@ def apply(transaction: Transaction, index: Index, views: int, batch: Batch) -> I
     size = index.bytes + batch.size - sum(size for _, _, size in removed)
     index = Index(index.id, batch.seq, complete_seq, size)
     update = "UPDATE indexes SET seq = ?2, complete_seq = ?3, bytes = ?4 WHERE id = ?1"
-    transaction.execute(update, *index)
+    transaction.execute(update, index.id, index.seq, complete_seq, size)
     return index
 
 
@@ -121,6 +130,26 @@ def omissions(transaction: Transaction, index: Index, ordinal: int) -> tuple[int
         *(index.view_number(OMISSIONS), view.to_bytes(8), (view + 1).to_bytes(8)),
     )
     return count, id, exception
+
+
+# -- verification --
+
+
+def checksums(transaction: Transaction, index: Index, docs: Iterable[int]) -> dict[int, int]:
+    """Return the checksums of those of the `docs` that the index has mapped."""
+    query = "SELECT doc, checksum FROM sources WHERE view = ? AND doc = ?"
+    return dict(transaction.execute_many(query, ((index.view_number(0), doc) for doc in docs)))
+
+
+def count_documents(transaction: Transaction, index: Index) -> int:
+    """Return how many documents the index has mapped."""
+    query = "SELECT count(*) FROM sources WHERE view = ?"
+    return int(transaction.execute(query, index.view_number(0))[0][0])
+
+
+def mark_verified(transaction: Transaction, index: Index) -> None:
+    """Let queries and updates use the index again."""
+    transaction.execute("UPDATE indexes SET is_verified = 1 WHERE id = ?", index.id)
 
 
 # -- blocks --
@@ -177,8 +206,8 @@ def databases(transaction: Transaction) -> list[int]:
 
 
 def complete_indexes(transaction: Transaction) -> dict[tuple[int, str], int]:
-    """Return `Index.seq` of the indexes that have been complete, by database and signature."""
-    query = "SELECT db, signature, seq FROM indexes WHERE db NOTNULL AND complete_seq"
+    """Return `Index.seq` of the verified indexes that were complete, by database and signature."""
+    query = "SELECT db, signature, seq FROM indexes WHERE db NOTNULL AND complete_seq * is_verified"
     return {(db, signature): seq for db, signature, seq in transaction.execute(query)}
 
 
@@ -199,7 +228,8 @@ def sweep(transaction: Transaction) -> bool:
     [(id,)] = transaction.execute("SELECT min(id) FROM indexes WHERE db ISNULL")
     if id is None:
         return False
-    for table, key in ("rows", "view, position"), ("blocks", "view, level, first"):
+    keys = {"rows": "view, position", "blocks": "view, level, first", "sources": "view, doc"}
+    for table, key in keys.items():
         some = f"SELECT {key} FROM {table} WHERE view >= ? AND view < ? LIMIT ?"
         delete = f"DELETE FROM {table} WHERE ({key}) IN ({some}) RETURNING 1"
         if len(transaction.execute(delete, *_view_numbers(id), SWEEP_ROWS)) == SWEEP_ROWS:

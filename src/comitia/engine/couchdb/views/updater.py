@@ -24,6 +24,7 @@ from comitia.engine.couchdb.views.mapping import (
     read_changes,
     read_moved,
 )
+from comitia.engine.couchdb.views.verification import Verification
 from comitia.engine.couchdb.views.view import Block, View
 from comitia.engine.directory import reserve_bytes
 from comitia.system import disk, time
@@ -60,6 +61,7 @@ class Updater:
     updated_s: float = field(default_factory=lambda: time.time())
     failure: Failure | None = None
     """The change at which the last step has stopped."""
+    verification: Verification = field(default_factory=Verification)
     _retry_s: float = 0.0
     _tried_timeout_s: float = 0.0
     _batch_changes: int | None = None
