@@ -103,7 +103,7 @@ def test_a_map_does_not_disturb_the_others(pool: Sandboxes) -> None:
 
 
 def test_a_call_that_runs_out_of_memory_fails_alone(pool: Sandboxes) -> None:
-    task = map_task(["doc => emit(new Uint8Array(doc.n).length)"], {"n": 1}, {"n": 1e9}, {"n": 2})
+    task = map_task(["doc => emit(new Uint8Array(doc.n).length)"], {"n": 1}, {"n": 2.1e9}, {"n": 2})
     before, failure, after = pool.run_each(task)
     assert (before, after) == (b"[[[1,null]]]", b"[[[2,null]]]")
     assert "out of memory" in failure.reason

@@ -14,6 +14,8 @@ from comitia.engine.couchdb.views import mapping, query
 
 pytestmark = pytest.mark.slow
 
+EXHAUST_MEMORY = "new ArrayBuffer(2.1e9)"
+
 
 def test_a_view_follows_updates_deletions_and_its_design_document(db: Client) -> None:
     design = define(db)
@@ -100,23 +102,59 @@ def test_a_map_that_does_not_compile_is_refused(db: Client) -> None:
     assert answer.error == (400, "compilation_error")
 
 
+def test_a_map_may_emit_a_large_document_under_hundreds_of_keys(db: Client) -> None:
+    define(db, "for (var n = 0; n < 200; n++) emit(n, doc)", "_count")
+    db.put("large", text=(text := "x" * 100_000))
+    assert db.get(VIEW) == {"rows": [{"key": None, "value": 200}]}
+    assert pairs(db, key=199, reduce=False)[0][1]["text"] == text
+    db.ok("DELETE")
+
+
 @pytest.mark.parametrize(
-    "body",
+    "excess",
     [
-        "var s = 'x'.repeat(1 << 20); for (var n = 0; n < 17; n++) emit(n, s)",
+        EXHAUST_MEMORY,
         "for (var n = 0; n <= 100; n++) emit(n)",
         "var key = []; for (var n = 0; n < 2000; n++) key = [key]; emit(key)",
     ],
 )
-def test_a_document_cannot_emit_without_bound(
-    db: Client, body: str, monkeypatch: pytest.MonkeyPatch
+def test_a_view_goes_on_without_a_document_beyond_a_fixed_limit_and_says_so(
+    db: Client, excess: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mapping, "MAX_DOCUMENT_ROWS", 100)
-    define(db, body)
-    db.put("large")
-    answer = db("GET", VIEW)
-    assert answer.status == 500
-    assert "the document large" in answer.json["reason"]
+    source = f"function (doc) {{ emit(doc._id); if (doc.large) {{ {excess} }} }}"
+    db.put("_design/d", views={"v": {"map": source}, "w": {"map": "doc => emit(0)"}})
+    db.put("a")
+    revision = db.put("b", large=True)
+    db.put("c")
+    assert ids(db) == "ac"
+    assert "lacks the document b" in db.get(f"{VIEW}?limit=0")["warning"]
+    assert db.get("/_design/d/_view/w?limit=0") == {"total_rows": 3, "offset": 0, "rows": []}
+    info = db.get("/_design/d/_info")["view_index"]
+    assert info["omitted"]["v"]["id"] == info["functions"]["views.v.map"]["warnings"]["id"] == "b"
+    db.put("b", _rev=revision)
+    assert (ids(db), "warning" in db.get(VIEW)) == ("abc", False)
+
+
+def test_find_warns_if_its_index_lacks_a_document(
+    db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mapping, "MAX_ROW_BYTES", 100)
+    store(db, a={"key": "x"}, b={"key": "x" * 100})
+    db.ok("POST", "/_index", {"index": {"fields": ["key"]}})
+    found = db.ok("POST", "/_find", {"selector": {"key": {"$gt": ""}}, "fields": ["_id"]})
+    assert (found["docs"], "lacks the document b" in found["warning"]) == ([{"_id": "a"}], True)
+
+
+def test_a_timeout_leaves_no_rows_of_the_views_that_were_mapped_alone_before(
+    db: Client, configure: Any
+) -> None:
+    configure("couchdb/os_process_timeout", "200")
+    maps = {"v": "emit(0)", "w": EXHAUST_MEMORY, "x": "while (true);"}
+    db.put("_design/d", views={name: {"map": f"() => {{ {maps[name]} }}"} for name in maps})
+    db.put("a")
+    assert db("GET", VIEW).error == (500, "timeout")
+    assert ids(db, update=False) == ""
 
 
 def test_a_reduction_that_does_not_shrink_is_refused(db: Client) -> None:

@@ -19,6 +19,11 @@ from comitia.wire.couchdb.json_text import parse_json
 MEMORY_BYTES: Final = 32 << 20
 RESULT_BYTES: Final = 16 << 20
 """The memory of a call and the size of its result, besides the parts that grow with its input."""
+VIEW_MEMORY_BYTES: Final = 2_000_000_000
+"""The functions of a view may always take this much, if the member can afford it.  No client can
+avoid them, and CouchDB limits their strings and their results only by time."""
+RESULT_COPIES: Final = 4
+"""A result takes this many times its size, in QuickJS or on its way out."""
 VALUE_EXPANSION: Final = 64
 """Values in QuickJS take at most this many times the bytes of their JSON, as empty objects do."""
 RESULT_EXPANSION: Final = 4
@@ -31,14 +36,20 @@ _AFFORDABLE_BYTES: Final = engine_share(memory_limit())
 _decode_notes = msgspec.json.Decoder(list[Notes]).decode
 
 
-def _result_growth(task: Task, argument_bytes: int) -> int:
-    return RESULT_EXPANSION * argument_bytes * (len(task.path) if task.kind == "map" else 1)
+def _result_bytes(task: Task, argument_bytes: int) -> int:
+    """Return the size that a result may have, besides `RESULT_BYTES`."""
+    if task.kind != "map":
+        return RESULT_EXPANSION * argument_bytes
+    affordable = min(VIEW_MEMORY_BYTES, _AFFORDABLE_BYTES) // RESULT_COPIES
+    return max(RESULT_EXPANSION * argument_bytes * len(task.path), affordable)
 
 
 def memory_bytes(task: Task, argument_bytes: int) -> int:
     """Return the memory that a call gets for its input and its result, besides `MEMORY_BYTES`."""
     values = VALUE_EXPANSION * (len(task.source) + argument_bytes)
-    wanted = values + 4 * _result_growth(task, argument_bytes)
+    wanted = values + RESULT_COPIES * _result_bytes(task, argument_bytes)
+    if task.kind == "reduce":
+        wanted = max(wanted, VIEW_MEMORY_BYTES)
     return min(wanted, max(_AFFORDABLE_BYTES, values // 4))
 
 
@@ -56,7 +67,7 @@ class Function:
         self._context.set_memory_limit(MEMORY_BYTES + memory_bytes(task, len(arguments)))
         if not isinstance(result := self._evaluate(arguments.decode()), str):
             return result
-        limit = RESULT_BYTES + _result_growth(task, len(arguments))
+        limit = RESULT_BYTES + _result_bytes(task, len(arguments))
         if len(text := result.encode()) > limit:
             raise self._error(f"the result may have {limit:,} bytes")
         return _refusal(text) if task.kind == "validate" else text

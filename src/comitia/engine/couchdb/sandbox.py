@@ -36,6 +36,8 @@ MAX_WAITING: Final = 16
 """Fewer than the engine's reader threads, so that reads without users' code always find one."""
 REGEX_S: Final = 1.0
 """The processor time for one document and the `$regex` of a query, which any reader may send."""
+TIMED_OUT: Final = "timeout"
+"""The error of a call that has used up its processor time."""
 SEND_S = 30
 """A process hangs if it reads nothing of a large task for this long."""
 
@@ -113,7 +115,7 @@ class Sandbox:
             reason = f"a $regex has run for more than {limit_s:g} s"
             if task.kind != "select":
                 reason = f"a function has run for more than {limit_s:g} s, the value of {TIMEOUT}"
-            raise CouchError(500, "timeout", reason)
+            raise CouchError(500, TIMED_OUT, reason)
         raise unavailable("the process for JavaScript and $regex has ended; try again")
 
     def is_alive(self) -> bool:

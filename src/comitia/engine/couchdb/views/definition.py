@@ -80,16 +80,18 @@ class Definition:
         options = _as_object(self._views[name].get("options"))
         return raw_sort_key if options.get("collation") == "raw" else collation.sort_key
 
-    def map(self, sandboxes: Sandboxes, texts: list[bytes]) -> Iterable[bytes | CouchError]:
-        """Return, for each document, the JSON of each view's keys and values, or else its error.
+    def map(
+        self, sandboxes: Sandboxes, names: list[str], texts: list[bytes]
+    ) -> Iterable[bytes | CouchError]:
+        """Return, for each document, the JSON of these views' keys and values, or else its error.
 
         Slow maps stop after the first documents.  Raises CouchError if the maps cannot run at all.
         """
         if self.language == JAVASCRIPT:
-            task = Task("map", self.source, texts, self.origin, self.names, may_end_early=True)
+            task = Task("map", self.source, texts, self.origin, names, may_end_early=True)
             return sandboxes.run_each(task)
         if self.language == MANGO:
-            return map_documents(list(self.mango_indexes.values()), sandboxes, texts)
+            return map_documents([self.mango_indexes[name] for name in names], sandboxes, texts)
         raise not_implemented(f"views must be written in JavaScript, not in {self.language}")
 
     def reducer(self, sandboxes: Sandboxes, name: str) -> view.Reducer | None:

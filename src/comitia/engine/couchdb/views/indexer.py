@@ -55,7 +55,7 @@ class Indexer:
         self._postponed: set[int] = set()
         self._requested: set[IndexKey] = set()
         self._missing: dict[IndexKey, bool] | None = None
-        """The indexes that this member must rebuild or verify, each with whether it does so unasked.
+        """The indexes that this member must rebuild or verify, and whether it does so unasked.
 
         Those of later design documents are not among them, since all members begin these together.
         None until `_survey` has run: any index may be missing then.
@@ -93,7 +93,8 @@ class Indexer:
                     needed = seq if self._missing is missing else max(seq, 1)  # a new file
                     if index is not None and index.is_verified and index.complete_seq >= needed:
                         number = index.view_number(ordinal)
-                        yield View(transaction, number, index.complete_seq, reader.reserve)
+                        warning = store.limit_warning(transaction, index, ordinal)
+                        yield View(transaction, number, index.complete_seq, reader.reserve, warning)
                         return
                 is_near = index is not None and db_seq - index.seq <= FIRST_BATCH_CHANGES
                 if may_update and is_near:
@@ -125,7 +126,7 @@ class Indexer:
         return self._read(partial(store.find, db=definition.db, signature=definition.signature))
 
     def omissions(self, definition: Definition) -> dict[str, dict[str, Any]]:
-        """Describe, for each view, the documents that it lacks because its map has thrown."""
+        """Describe, for each view, the documents that it lacks because its map has failed."""
 
         def describe(transaction: Transaction) -> dict[str, dict[str, Any]]:
             index, found = store.find(transaction, *definition.key), {}

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 import msgspec
 
+from comitia.engine.couchdb.function_log import Notes
 from comitia.engine.couchdb.messages import Options
-from comitia.engine.couchdb.read_budget import COPIES, parsed_bytes
+from comitia.engine.couchdb.read_budget import COPIES, VALUE_BYTES, parsed_bytes
 from comitia.engine.couchdb.rendering import render_leaf
-from comitia.engine.couchdb.sandbox import Sandboxes
+from comitia.engine.couchdb.sandbox import TIMED_OUT, Sandboxes
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Entry, Tables
 from comitia.engine.couchdb.views.definition import Definition
@@ -26,6 +27,12 @@ BATCH_BYTES: Final = 2 << 20
 BATCH_ROWS: Final = 20_000
 MAX_DOCUMENT_ROWS: Final = 0xFF0000
 """A position has three bytes for the number of a row, and precedes `LAST`."""
+MAX_ROW_BYTES: Final = 512 << 20
+"""Well below the size that SQLite refuses."""
+ROW_BYTES: Final = 600
+"""The memory of a row on its way to the file, besides its text."""
+EMITTED_COPIES: Final = 3
+"""Values are not parsed, so they take this many times their size."""
 UNCOUNTED_BYTES: Final = 10_000
 """A document that emits at most this much reserves no memory for parsing its rows."""
 
@@ -56,7 +63,7 @@ class Change(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """A change that the maps cannot process."""
+    """A change for which the maps run out of time."""
 
     seq: int
     error: CouchError
@@ -103,30 +110,36 @@ def _as_changes(tables: Tables, definition: Definition, rows: Iterable[Any]) -> 
 
 
 class BatchBuilder:
-    """Collects the rows of some changes in `batch`."""
+    """Collects the rows of some changes in `batch`.  The methods raise CouchError."""
 
-    def __init__(self, reader: SnapshotReader, definition: Definition, index: Index) -> None:
-        self._reader, self._definition, self._index = reader, definition, index
-        self._views = [
-            (index.view_number(ordinal), definition.collation(name))
+    def __init__(
+        self, reader: SnapshotReader, sandboxes: Sandboxes, definition: Definition, index: Index
+    ) -> None:
+        self._reader, self._sandboxes = reader, sandboxes
+        self._definition, self._index = definition, index
+        self._views = {
+            name: (index.view_number(ordinal), definition.collation(name))
             for ordinal, name in enumerate(definition.names)
-        ]
+        }
         self.batch = Batch(index.seq)
         self.added: list[Change] = []
 
-    def map(self, sandboxes: Sandboxes, changes: list[Change]) -> Failure | None:
-        """Add `changes` until the batch is full, the maps stop, or one fails.  Raises CouchError.
+    def map(self, changes: list[Change]) -> Failure | None:
+        """Add `changes` until the batch is full, the maps stop, or one runs out of time.
 
-        A document that exceeds a limit is never skipped, since another member may index it.
+        As in CouchDB, such a document is never skipped: a setting raises that limit.
         """
         batch, definition = self.batch, self._definition
         texts = [change.text for change in changes if change.text is not None]
-        results = iter(definition.map(sandboxes, texts))
+        results = iter(definition.map(self._sandboxes, definition.names, texts))
         for change in changes:
             if change.text is not None:
                 if (emitted := next(results, None)) is None:
                     break
-                if error := self._try_to_add(change, emitted):
+                error = self._try_to_add(change, definition.names, emitted)
+                if error and error.error != TIMED_OUT:
+                    error = self._add_each_view(change, change.text)
+                if error:
                     return self._failure(change, error)
             if change.doc <= self._index.seq:
                 batch.replaced.append(change.doc)
@@ -140,11 +153,35 @@ class BatchBuilder:
         reason = f"{self._definition.id} cannot index the document {change.id}: {error.reason}"
         return Failure(change.seq, CouchError(error.status, error.error, reason))
 
-    def _try_to_add(self, change: Change, emitted: bytes | CouchError) -> CouchError | None:
+    def _add_each_view(self, change: Change, text: bytes) -> CouchError | None:
+        """Run each map alone, and omit the document from the views for which it exceeds a limit.
+
+        If a map runs out of time, add nothing, and return that error.
+        """
+        batch, definition = self.batch, self._definition
+        rows, omissions, size = len(batch.rows), len(batch.omissions), batch.size
+        for name, (view, _) in self._views.items():
+            [emitted] = definition.map(self._sandboxes, [name], [text])
+            if (error := self._try_to_add(change, [name], emitted)) is None:
+                continue
+            if error.error == TIMED_OUT:
+                del batch.rows[rows:], batch.omissions[omissions:]
+                batch.size = size
+                return error
+            reason = str(error.reason)
+            batch.omissions.append(Omission(view, change.doc, change.id, reason, by_limit=True))
+            sample = change.id, f"the view lacks this document: {reason}"
+            notes = Notes(f"views.{name}.map", "warnings", 1, [sample])
+            self._sandboxes.log.add(definition.origin, notes)
+        return None
+
+    def _try_to_add(
+        self, change: Change, names: list[str], emitted: bytes | CouchError
+    ) -> CouchError | None:
         if isinstance(emitted, CouchError):
             return emitted
         try:
-            self._add(change, emitted)
+            self._add(change, names, emitted)
         except RecursionError:
             return CouchError(500, "too_large", "a key or a value is nested too deeply")
         except msgspec.MsgspecError as error:  # a function has replaced `toJSON`, for example
@@ -152,30 +189,52 @@ class BatchBuilder:
         except CouchError as error:
             if error.status == 503:
                 raise
+            if error.error == "out_of_memory":  # the advice for reads would mislead
+                return CouchError(
+                    500, error.error, "its rows need more memory than this member has"
+                )
             return error
         return None
 
-    def _add(self, change: Change, emitted: bytes) -> None:
-        """Add all rows of a document, or none."""
-        if len(emitted) > UNCOUNTED_BYTES:
-            self._reader.reserve(parsed_bytes(emitted))
+    def _add(self, change: Change, names: list[str], emitted: bytes) -> None:
+        """Add all rows that a document has in some views, or none."""
+        held = self.batch.size + ROW_BYTES * len(self.batch.rows) + EMITTED_COPIES * len(emitted)
+        is_large = len(emitted) > UNCOUNTED_BYTES
+        if is_large:
+            self._reader.reserve(held + VALUE_BYTES * emitted.count(b"],["))
         pairs_by_view = _decode_emitted(emitted)
-        if sum(map(len, pairs_by_view)) > MAX_DOCUMENT_ROWS:
+        if (count := sum(map(len, pairs_by_view))) > MAX_DOCUMENT_ROWS:
             raise CouchError(500, "too_large", f"it emits more than {MAX_DOCUMENT_ROWS:,} rows")
+        held += (ROW_BYTES + len(change.id)) * count
+
+        def key_of(sort_key: Callable[[Any], bytes], text: bytes) -> bytes:
+            nonlocal held
+            if is_large:
+                self._reader.reserve(held + parsed_bytes(text))
+            key = sort_key(msgspec.json.decode(text))
+            held += 2 * len(key)  # a position repeats it
+            return key
+
         rows, omissions, size = [], [], 0
-        for (view, sort_key), pairs in zip(self._views, pairs_by_view, strict=True):
+        for name, pairs in zip(names, pairs_by_view, strict=True):
+            view, sort_key = self._views[name]
             if isinstance(pairs, str):
                 omissions.append(Omission(view, change.doc, change.id, pairs))
                 continue
-            keyed = [(sort_key(msgspec.json.decode(key)), key, value) for key, value in pairs]
-            if len(keyed) > 1 and len({row[0] for row in keyed}) < len(keyed):
-                # CouchDB orders the values that one document emits under one key.
-                keyed.sort(key=lambda row: raw_sort_key(msgspec.json.decode(row[2])))
-            for number, (collated, key, value) in enumerate(keyed):
-                at = position(collated, change.id, number)
-                rows.append((view, at, change.doc, change.id, bytes(key), bytes(value)))
-                if (size := size + len(at) + len(key) + len(value)) > BATCH_BYTES:
-                    self._reader.reserve(COPIES * size)
+            by_key: dict[bytes, list[tuple[bytes, bytes]]] = {}
+            for key, value in pairs:
+                pair = bytes(key), bytes(value)
+                by_key.setdefault(key_of(sort_key, pair[0]), []).append(pair)
+            for collated, group in by_key.items():
+                if any(each != group[0][1] for _, each in group):
+                    # CouchDB orders the values that one document emits under one key.
+                    group.sort(key=lambda pair: key_of(raw_sort_key, pair[1]))
+                for number, (key_text, value_text) in enumerate(group):
+                    at = position(collated, change.id, number)
+                    if (row_size := len(at) + len(key_text) + len(value_text)) > MAX_ROW_BYTES:
+                        raise CouchError(500, "too_large", f"a row has {row_size:,} bytes")
+                    rows.append((view, at, change.doc, change.id, key_text, value_text))
+                    size += row_size
         self.batch.rows += rows
         self.batch.omissions += omissions
         self.batch.size += size

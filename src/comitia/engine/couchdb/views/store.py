@@ -39,12 +39,14 @@ class Index(NamedTuple):
 
 
 class Omission(NamedTuple):
-    """A document that a view lacks, because the map has thrown `exception`."""
+    """A document that a view lacks, because the map has thrown `exception` or exceeded a limit."""
 
     view: int
     doc: int
     id: str
     exception: str
+    by_limit: bool = False
+    """CouchDB, or a member with more memory, might have the rows then."""
 
 
 @dataclass(slots=True)
@@ -116,9 +118,29 @@ def _replace_omissions(transaction: Transaction, index: Index, batch: Batch) -> 
     if batch.replaced and transaction.execute("SELECT 1 FROM rows WHERE view = ? LIMIT 1", number):
         delete = "DELETE FROM rows INDEXED BY rows_by_document WHERE view = ? AND doc = ?"
         transaction.execute_many(delete, ((number, doc) for doc in batch.replaced))
-    for view, doc, id, exception in batch.omissions:
-        row = number, view.to_bytes(8) + id.encode(), doc, id, exception
+    for view, doc, id, exception, by_limit in batch.omissions:
+        row = number, _omission_prefix(view, by_limit) + id.encode(), doc, id, exception
         transaction.execute("INSERT INTO rows VALUES (?, ?, ?, ?, NULL, ?)", *row)
+
+
+def _omission_prefix(view: int, by_limit: bool) -> bytes:
+    return view.to_bytes(8) + (b"\0" if by_limit else b"\1")
+
+
+def limit_warning(transaction: Transaction, index: Index, ordinal: int) -> str | None:
+    """Return the warning for each answer of a view that lacks a document because of a limit."""
+    view = index.view_number(ordinal)
+    found = transaction.execute(
+        "SELECT id, value FROM rows WHERE view = ? AND position >= ? AND position < ? LIMIT 1",
+        *(
+            index.view_number(OMISSIONS),
+            _omission_prefix(view, True),
+            _omission_prefix(view, False),
+        ),
+    )
+    return (
+        "at this member, the index lacks the document {}: {}".format(*found[0]) if found else None
+    )
 
 
 def omissions(transaction: Transaction, index: Index, ordinal: int) -> tuple[int, str, str]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from comitia.engine.couchdb.sandbox import Sandboxes
+from comitia.engine.couchdb.sandbox import TIMED_OUT, Sandboxes
 from comitia.engine.couchdb.snapshot_reader import SnapshotReader
 from comitia.engine.couchdb.tables import Tables
 from comitia.engine.couchdb.views import store
@@ -36,7 +36,7 @@ FIRST_BATCH_CHANGES: Final = 32
 MIN_BATCH_CHANGES: Final = 8
 MAX_BATCH_CHANGES: Final = 4000
 RETRY_S, RETRY_FACTOR = 30, 10
-"""A function that has exceeded a limit is not tried again for this long, nor for this many times as
+"""A function that has run out of time is not tried again for this long, nor for this many times as
 long as it has delayed the other indexes, unless the limit changes."""
 FREE_TO_BUILD, FREE_TO_UPDATE = 1.25, 0.75
 """The free space that indexing needs, in units of the reserve below which writes are refused.  So a
@@ -91,8 +91,8 @@ class Updater:
         if is_known_to_fail and start_s < self._retry_s and timeout_s == self._tried_timeout_s:
             return index
         start_s = time.monotonic()  # finding moved documents takes as long for any batch
-        builder = BatchBuilder(reader, definition, index)
-        self.failure = builder.map(self.sandboxes, changes)
+        builder = BatchBuilder(reader, self.sandboxes, definition, index)
+        self.failure = builder.map(changes)
         self._advance(builder, tables.seq)
         index = store.apply(transaction, index, len(definition.names), builder.batch)
         self.updated_s, elapsed_s = time.time(), time.monotonic() - start_s
@@ -154,7 +154,7 @@ class Updater:
         except CouchError as error:
             if error.status == 503:
                 raise
-            if error.error == "timeout":
+            if error.error == TIMED_OUT:
                 self._slow_reductions.add(name)
             return None
         return reduction if reducer.may_cache(reduction) else None
