@@ -115,6 +115,18 @@ def test_counting_needs_no_memory_for_the_values(
 
 
 @pytest.mark.slow
+def test_the_engine_needs_no_memory_for_parsing_values_that_only_javascript_reads(
+    db: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reserved = []
+    monkeypatch.setattr(SnapshotReader, "reserve", lambda self, size: reserved.append(size))
+    define(db, "emit(1, Array(50000).fill(0))", "(keys, values) => values.length")
+    db.put("a")
+    assert pairs(db) == [(None, 1)]
+    assert max(reserved) < 1_000_000
+
+
+@pytest.mark.slow
 def test_find_gives_the_same_pages_if_the_disk_has_no_room_for_its_index(
     db: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -133,20 +133,21 @@ class BatchBuilder:
         texts = [change.text for change in changes if change.text is not None]
         results = iter(definition.map(self._sandboxes, definition.names, texts))
         for change in changes:
+            was_mapped_again = False
             if change.text is not None:
                 if (emitted := next(results, None)) is None:
                     break
                 error = self._try_to_add(change, definition.names, emitted)
                 if error and error.error != TIMED_OUT:
-                    error = self._add_each_view(change, change.text)
+                    error, was_mapped_again = self._add_each_view(change, change.text), True
                 if error:
                     return self._failure(change, error)
             if change.doc <= self._index.seq:
                 batch.replaced.append(change.doc)
             batch.checksums[change.doc] = change.checksum
             self.added.append(change)
-            if batch.size > BATCH_BYTES or len(batch.rows) > BATCH_ROWS:
-                break
+            if batch.size > BATCH_BYTES or len(batch.rows) > BATCH_ROWS or was_mapped_again:
+                break  # other indexes get their turns
         return None
 
     def _failure(self, change: Change, error: CouchError) -> Failure:

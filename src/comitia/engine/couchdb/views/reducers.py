@@ -12,6 +12,7 @@ import msgspec
 
 from comitia.engine.couchdb.function_limits import REDUCE_LIMIT
 from comitia.engine.couchdb.function_log import Notes, Origin
+from comitia.engine.couchdb.read_budget import COPIES
 from comitia.engine.couchdb.sandbox import Sandboxes, Task
 from comitia.engine.couchdb.views.positions import sort_key_at
 from comitia.engine.couchdb.views.view import Reducer, Row
@@ -208,6 +209,9 @@ class JavaScriptReducer(LimitedReducer):
 
     def rereduce(self, reductions: list[bytes]) -> bytes:
         return self._call([(b"null", reductions[::-1])], rereduce=True)[0]
+
+    def memory_for(self, value: bytes) -> int:
+        return COPIES * len(value)  # only the sandbox parses it
 
     def _call(self, arguments: list[tuple[bytes, list[bytes]]], rereduce: bool) -> list[bytes]:
         flag = to_json(rereduce)

@@ -57,6 +57,10 @@ class Reducer(Protocol):
     def rereduce(self, reductions: list[bytes]) -> bytes:
         """Combine the reductions of adjacent ranges."""
 
+    def memory_for(self, value: bytes) -> int:
+        """Estimate the engine's memory for reducing `value`."""
+        return parsed_bytes(value)
+
     def may_cache(self, reduction: bytes) -> bool:
         """Return whether the rows alone determine `reduction`."""
         return True
@@ -116,7 +120,7 @@ class View:
         for row in islice(self._select(value, low, high, descending), limit):
             rows.append(row)
             if len(row.key) + len(row.value) > UNCOUNTED_ROW_BYTES:
-                size += parsed_bytes(row.key) + parsed_bytes(row.value)
+                size += parsed_bytes(row.key) + reducer.memory_for(row.value)
                 self._reserve(size)
         return rows
 
