@@ -248,3 +248,13 @@ def test_what_is_left_out_gets_501_with_a_reason(server: Client, db: Client) -> 
     answers.append(server("GET", "/_scheduler/jobs"))
     assert {answer.error for answer in answers} == {(501, "not_implemented")}
     assert "views" in answers[0].json["reason"]
+
+
+def test_the_description_of_a_database_has_the_fields_that_typed_clients_require(
+    db: Client,
+) -> None:
+    info = db.get()
+    assert (info["disk_format_version"], info["compact_running"], info["props"]) == (8, False, {})
+    assert info["sizes"].keys() == {"file", "external", "active"}
+    [listed] = Client(db.port).ok("POST", "/_dbs_info", {"keys": [info["db_name"]]})
+    assert listed["info"] == info
