@@ -49,7 +49,7 @@ from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import DEFAULT_STEPS, Failure, Settings
-from comitia.sim.seed_summary import Tally
+from comitia.sim.seed_summary import Tally, describe_struck, no_fault_struck, notes_on
 
 if TYPE_CHECKING:
     from comitia.cluster_sim.fixture import SimulateCluster
@@ -101,12 +101,14 @@ class Simulate:
         if seeds < 1:
             raise ValueError(f"{seeds} seeds show nothing")
         self.settings, self.node, self.called = settings, node, False
+        self.is_replay = seed is not None
         self.seeds = range(seeds) if seed is None else range(seed, seed + 1)
 
     def __call__(self, protocol: Protocol) -> Tally:
         """Simulate `protocol` once for each random seed, and return the combined statistics.
 
-        The first run that fails makes the test fail with that run's counterexample.
+        The first run that fails makes the test fail with that run's counterexample.  The test also
+        fails if it asks for faults and none strikes in any seed.
         """
         self.called = True
         tally = Tally()
@@ -115,6 +117,10 @@ class Simulate:
             tally.add(outcome)
             if outcome.failure is not None:
                 self._fail(protocol, outcome.failure)
+        notes = [describe_struck(tally.struck), *notes_on(protocol, self.settings, tally)]
+        if (complaint := no_fault_struck(self.settings, tally)) and not self.is_replay:
+            pytest.fail("\n".join([complaint, *notes[1:]]), pytrace=False)
+        print(*notes, sep="\n")
         return tally
 
     def _fail(self, protocol: Protocol, failure: Failure) -> None:

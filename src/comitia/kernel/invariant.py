@@ -40,6 +40,9 @@ class Invariant:
     A crash undoes the steps that are not durable; such an invariant never sees them.
     """
 
+    warns: ClassVar[bool] = False
+    """Whether the simulator only notes a violation, and continues; it needs `released`."""
+
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         """Called after a step of `node`; `nodes` are all running nodes, including `node`."""
 

@@ -117,6 +117,12 @@ class Protocol:
     """The protocol's demands on a quorum system; None if it does not serve `SetQuorums`."""
     needed_under_cuts: tuple[str, ...] = ()
     """The options whose defaults make a leader stay; runs with lasting cuts draw no other value."""
+    leader_invariants: bool | None = None
+    """Whether the invariants of `comitia.kernel.leader_invariants` hold for `view`.
+
+    With True, a run that violates one fails.  With None, the simulator warns, and looks for harm
+    that follows.  False turns them off, and also the faults that are aimed by the `View`.
+    """
 
     @property
     def equal_options(self) -> tuple[str, ...]:

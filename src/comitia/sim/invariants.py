@@ -6,7 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any
 
-from comitia.kernel import Invariant, Node, NodeId, Out
+from comitia.kernel import Broken, Invariant, Node, NodeId, Out
+from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
 HOOKS = ("on_request", "on_deliver", "on_answer", "on_restart")
 
@@ -18,6 +19,8 @@ class InvariantMonitor:
         self.invariants = tuple(invariant for invariant in invariants if not invariant.released)
         self.durable_invariants = tuple(invariant for invariant in invariants if invariant.released)
         """The invariants that observe a step only once it is durable."""
+        self.warnings: dict[str, str] = {}
+        """By name: the first violation of each invariant that only warns, in their order."""
         self.current: Invariant | None = None
         """The invariant that was called last, to which an exception is attributed."""
         names = tuple(sorted({name for invariant in self.invariants for name in invariant.watch}))
@@ -97,7 +100,17 @@ class InvariantMonitor:
         """
         for invariant in self.durable_invariants:
             self.current = invariant
-            invariant.on_step(node, nodes)
+            try:
+                invariant.on_step(node, nodes)
+            except USER_ERRORS as error:
+                if not invariant.warns:
+                    raise
+                text = str(error) if isinstance(error, Broken) else locate_error(error)[1]
+                self.warnings.setdefault(type(invariant).__name__, text)
+
+    def restarted(self) -> list[Invariant]:
+        """Return new instances of the invariants, which have observed nothing yet."""
+        return [type(each)() for each in (*self.invariants, *self.durable_invariants)]
 
     def notify(self, hook: str, *arguments: Any) -> None:
         """Call the method named `hook`, with the arguments `arguments`, on every invariant that

@@ -11,15 +11,18 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from comitia.kernel import ByzantineFaults, Node, NodeId, Protocol, View
+from comitia.kernel import ByzantineFaults, Invariant, Node, NodeId, Protocol, View
 from comitia.kernel.error_origin import USER_ERRORS
+from comitia.kernel.leader_invariants import derive_invariants
 from comitia.kernel.node_contract import check_attribute_types
+from comitia.kernel.protocol import plain_view
 from comitia.kernel.uniformity import Free
 from comitia.options import as_text, parse_stored
 from comitia.quorums.rules import rule_describing
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.catalogue import Tool, current_name, released_name
 from comitia.sim.faults.kinds import ALL, LASTING, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
+from comitia.sim.faults.membership_probe import accepts_reconfigure
 from comitia.sim.faults.quorum_operator import QuorumOperator
 from comitia.sim.liveness_check import check_recovery
 from comitia.sim.log_invariants import Violation
@@ -142,6 +145,10 @@ class Outcome:
     """Slots at which a node delivered a value."""
     marks: tuple[str, ...] = ()
     """The coverage marks that a simulated cluster has reached."""
+    struck: Mapping[str, int] = field(default_factory=dict)
+    """How often each kind of fault has struck, by its name in the catalogue."""
+    warnings: Mapping[str, str] = field(default_factory=dict)
+    """By name: the first violation of each invariant that only warns."""
 
 
 def build(
@@ -156,7 +163,7 @@ def build(
     """
     rng = Rng(seed, "plan")
     without_clients = not serves_clients(protocol, settings)
-    faults = _applicable_faults(protocol, settings, without_clients)
+    faults = applicable_faults(protocol, settings)
     sizes = protocol.sizes if settings.nodes is None else (settings.nodes,)
     clients = 0 if without_clients else settings.clients
     plan = draw_plan(rng, faults, sizes, clients, Rng(seed, "identity"))
@@ -180,7 +187,7 @@ def build(
         uniform_options,
         user_options,
     )
-    invariants = [invariant_class() for invariant_class in protocol.invariants]
+    invariants = [invariant_class() for invariant_class in invariants_of(protocol, settings)]
     workload = settings.workload()
     if protocol.make_request is not None and isinstance(workload, Registers):
         workload = RequestWorkload(protocol.make_request, protocol.verbs)
@@ -212,10 +219,25 @@ def build(
     return sim
 
 
-def _applicable_faults(
-    protocol: Protocol, settings: Settings, without_clients: bool
-) -> tuple[str, ...]:
+def reads_view(protocol: Protocol, settings: Settings) -> bool:
+    """Return whether the simulator takes the `View` of `protocol` for that of a log's member."""
+    if protocol.leader_invariants is not None:
+        return protocol.leader_invariants
+    has_log = protocol.make_request is None and serves_clients(protocol, settings)
+    return has_log and protocol.view is not plain_view
+
+
+def invariants_of(protocol: Protocol, settings: Settings) -> tuple[Callable[[], Invariant], ...]:
+    """Return the invariants that `protocol` declares, and those that follow from its `View`."""
+    if not reads_view(protocol, settings):
+        return protocol.invariants
+    warn = protocol.leader_invariants is None
+    return (*protocol.invariants, *derive_invariants(protocol.view, warn))
+
+
+def applicable_faults(protocol: Protocol, settings: Settings) -> tuple[str, ...]:
     """Return the faults of `settings` that apply to `protocol`."""
+    without_clients = not serves_clients(protocol, settings)
     excluded = {current_name(name, Tool.SIMULATOR) for name in protocol.excluded_faults}
     if protocol.quorum_needs is None:
         excluded.add("quorums")
@@ -227,8 +249,16 @@ def _applicable_faults(
         may_change = not without_clients and "system" not in settings.options
         if may_change and hasattr(protocol.make(1, (1, 2, 3)), "members"):
             impossible -= {*MEMBERSHIP_FAULTS}
-        faults = tuple(fault for fault in faults if fault not in impossible)
-    return faults
+        return tuple(fault for fault in faults if fault not in impossible)
+    if set(MEMBERSHIP_FAULTS).isdisjoint(faults) or _changes_members(protocol, settings):
+        return faults
+    return tuple(fault for fault in faults if fault not in MEMBERSHIP_FAULTS)
+
+
+def _changes_members(protocol: Protocol, settings: Settings) -> bool:
+    size = settings.nodes or min(protocol.sizes)
+    options = parse_stored(protocol, settings.options, tuple(range(1, size + 1)))
+    return accepts_reconfigure(protocol.make, size, options, settings.workload())
 
 
 def _draw_options(
@@ -332,7 +362,17 @@ def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) ->
     violation = run_to_end(protocol, sim, settings)
     failure = Failure(seed, violation.invariant, violation.text, sim.steps) if violation else None
     served, decided = sim.log_checker.completed_count, len(sim.log_checker.values)
-    return Outcome(seed, sim.steps, sim.events, served, sim.time // 1000, failure, decided)
+    return Outcome(
+        seed,
+        sim.steps,
+        sim.events,
+        served,
+        sim.time // 1000,
+        failure,
+        decided,
+        struck=dict(+sim.struck),
+        warnings=sim.monitor.warnings,
+    )
 
 
 def run_to_end(protocol: Protocol, sim: Simulation, settings: Settings) -> Violation | None:

@@ -3,9 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from comitia.sim.run import Failure, Outcome
+from comitia.kernel import Protocol
+from comitia.sim.run import Failure, Outcome, Settings, applicable_faults
+
+NO_FAULT_STRUCK = "no fault has struck, although faults were asked for"
+
+
+def describe_struck(struck: Mapping[str, int]) -> str:
+    """Return the line that says how many faults of each kind have struck."""
+    counts = ", ".join(f"{name} {count:,}" for name, count in sorted(struck.items()) if count)
+    return f"faults struck: {counts or 'none'}"
 
 
 @dataclass
@@ -27,14 +37,21 @@ class Tally:
     decided: int = 0
     marks: dict[str, int] = field(default_factory=dict)
     """How many seeds reached each coverage mark."""
+    struck: dict[str, int] = field(default_factory=dict)
+    """How often each kind of fault has struck."""
+    warnings: dict[str, tuple[int, str]] = field(default_factory=dict)
+    """By invariant: the smallest seed that passed with a warning of it, and the text."""
 
     def add(self, outcome: Outcome) -> None:
         """Add the `outcome` of one simulated run to the totals."""
         single = Tally(1, outcome.steps, outcome.events, outcome.served, outcome.virtual_ms)
         single.decided, single.marks = outcome.decided, dict.fromkeys(outcome.marks, 1)
+        single.struck = dict(outcome.struck)
         if (failure := outcome.failure) is not None:
             single.failed = single.broken[failure.invariant] = 1
             single.first[failure.invariant] = failure
+        else:
+            single.warnings = {name: (outcome.seed, it) for name, it in outcome.warnings.items()}
         self.merge(single)
 
     def merge(self, other: Tally) -> None:
@@ -48,7 +65,36 @@ class Tally:
         self.failed += other.failed
         for name, seeds in other.marks.items():
             self.marks[name] = self.marks.get(name, 0) + seeds
+        for name, count in other.struck.items():
+            self.struck[name] = self.struck.get(name, 0) + count
+        for name, warning in other.warnings.items():
+            self.warnings[name] = min(warning, self.warnings.get(name, warning))
         for invariant, failure in other.first.items():
             self.broken[invariant] = self.broken.get(invariant, 0) + other.broken[invariant]
             earliest = self.first.get(invariant, failure)
             self.first[invariant] = min(earliest, failure, key=lambda each: each.seed)
+
+
+def notes_on(protocol: Protocol, settings: Settings, tally: Tally) -> list[str]:
+    """Return lines that name the faults which the seeds left untested, and their warnings."""
+    applicable = applicable_faults(protocol, settings)
+    notes = []
+    if missing := [name for name in applicable if name not in tally.struck]:
+        notes.append(f"never struck: {', '.join(missing)}")
+    if left_out := [name for name in settings.faults if name not in applicable]:
+        notes.append(f"not for {protocol.name}: {', '.join(left_out)}")
+    for name, (seed, text) in sorted(tally.warnings.items()):
+        notes.append(f"warning: {name} in seed {seed}, where no harm followed: {text}")
+    if tally.warnings:
+        notes.append(
+            "Protocol(leader_invariants=True) makes such warnings failures; "
+            "False says that your View means something else"
+        )
+    return notes
+
+
+def no_fault_struck(settings: Settings, tally: Tally) -> str:
+    """Return a complaint if the seeds of `tally` passed without any of the faults in `settings`."""
+    if not settings.faults or tally.struck or tally.failed:
+        return ""
+    return f"{NO_FAULT_STRUCK}: run more seeds or steps, or choose other faults or `none`"

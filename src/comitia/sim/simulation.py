@@ -15,7 +15,19 @@ from dataclasses import replace
 from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
-from comitia.kernel import ByzantineFaults, Invariant, NodeId, Propose, Request, Slot, Timer, View
+from comitia.kernel import (
+    ByzantineFaults,
+    Invariant,
+    NodeId,
+    Propose,
+    Reconfigure,
+    Request,
+    SetQuorums,
+    Slot,
+    Timer,
+    Transfer,
+    View,
+)
 from comitia.kernel.stable_state import Values
 from comitia.sim.admission import SimulatedAdmission
 from comitia.sim.client import SimulatedClient
@@ -42,9 +54,17 @@ from comitia.sim.workload import Op, Workload
 
 DEFAULT_BASE_TIMEOUT_MS: Final = 300
 """The base timeout (see `Plan`) for protocols whose nodes set no timer when they start."""
+LATE: Final = 10
+"""A message counts as struck by `delay` if it takes this many time units more than the fastest."""
 DUE: Final = 0
 QUEUED_FOR: Final = 1
 """The indexes in an entry of `host.timers`: when the timer is due, and the time of its event."""
+OPERATOR_FAULTS: Final[Mapping[type[Request], str]] = {
+    Reconfigure: "membership",
+    SetQuorums: "quorums",
+    Transfer: "transfer",
+}
+"""The fault that each request of an operator stands for."""
 
 
 class Simulation(Cluster):
@@ -82,6 +102,9 @@ class Simulation(Cluster):
         self.base_timeout_ms = 0
         self.injector = FaultInjector(self, upgrade_options or {})
         self.faults_on = True
+        self.struck: Counter[str] = Counter()
+        """How often each kind of fault has struck; for most of the network's, on how many messages.
+        """
         self.disk_losses: DiskLossInjector | None = None
         """Tracks the lost disks; None in runs that lose none."""
 
@@ -90,9 +113,11 @@ class Simulation(Cluster):
         self.link_blocked = bytearray(self.link_stride * self.link_stride)
         self.link_slowdown = [1] * (self.link_stride * self.link_stride)
         self.earliest_arrival = [0] * (self.link_stride * self.link_stride)
+        self.latest_arrival = [0] * (self.link_stride * self.link_stride)
         self.fifo = "reorder" not in plan.faults
         self.loss_chance, self.duplicate_chance = plan.loss, plan.duplicate
         self.min_delay = self.mean_extra_delay = 0
+        self.has_long_delays = "delay" in plan.faults
         self.min_sync_time = self.mean_extra_sync_time = self.batch_chance = 0
 
         # Per host: when its pause ends, the state of its disk, and whether a turn is open.
@@ -254,23 +279,33 @@ class Simulation(Cluster):
         if self.link_blocked[link] or bits() < self.loss_chance:
             if kind == SNAPSHOT:
                 self.snapshot_transfers.discard((src, to))
+            if not self.link_blocked[link]:
+                self.struck["loss"] += 1
             return
         draw = bits()  # `Rng.exponential`, inlined for speed
         exponential = ((32 - draw.bit_length()) << 16) + (draw & 0xFFFF)
         delay = self.min_delay + self.mean_extra_delay * exponential // EXPONENTIAL_SCALE
+        if self.has_long_delays and delay > self.min_delay + LATE * self.time_unit_us:
+            self.struck["delay"] += 1
         if self.link_slowdown[link] > 1:
             delay *= self.link_slowdown[link]
+            self.struck["slow"] += 1
         arrival = self.time + delay
         if arrival < self.earliest_arrival[link]:
             arrival = self.earliest_arrival[link]
         if self.fifo:
             self.earliest_arrival[link] = arrival
+        elif arrival < self.latest_arrival[link]:
+            self.struck["reorder"] += 1
+        else:
+            self.latest_arrival[link] = arrival
         if kind == SNAPSHOT:
             arrival += self.snapshot_transfer_time  # sent in chunks, so later messages overtake it
         self.event_number += 1
         host = self.hosts[to]
         heappush(self.heap, (arrival, self.event_number, kind, host, src, message))
         if kind != SNAPSHOT and self.duplicate_chance and bits() < self.duplicate_chance:
+            self.struck["duplicate"] += 1
             duplicate_arrival = arrival + self.rng.exponential(self.mean_extra_delay * 4)
             self.event_number += 1
             heappush(self.heap, (duplicate_arrival, self.event_number, kind, host, src, message))
@@ -291,6 +326,7 @@ class Simulation(Cluster):
     def snapshot_requested(self, host: Host) -> None:
         if host.pending_snapshot is None and "compact" in self.plan.faults:
             super().snapshot_requested(host)
+            self.struck["compact"] += 1
             self.injector.schedule_snapshot_saved(host)
 
     def snapshot_arrived(self, host: Host, src: NodeId, snapshot: SnapshotMessage) -> None:
@@ -340,6 +376,7 @@ class Simulation(Cluster):
             held = host.id in self.open_turns
             if not held and self.rng.bits() < self.batch_chance:
                 held = True
+                self.struck["batch"] += 1
                 self.open_turns.add(host.id)
                 self.schedule(
                     self.rng.exponential(self.time_unit_us * 3),
@@ -366,6 +403,10 @@ class Simulation(Cluster):
         """
         self.syncing[host.id] = len(host.pending_writes)
         delay = self.min_sync_time + self.rng.exponential(self.mean_extra_sync_time)
+        if delay:
+            self.struck["sync"] += 1
+            if self.disk_slowdown[host.id] > 1:
+                self.struck["slow-disk"] += 1
         delay *= self.disk_slowdown[host.id]
         delay = max(delay, self.disk_free_at[host.id] - self.time)
         self.schedule(delay, SYNC, host, host.incarnation, None)
@@ -426,6 +467,9 @@ class Simulation(Cluster):
     def operator_request(self, host: Host, request: Request) -> None:
         """Pass an operator's `request` to the node of `host`, unless its process is paused."""
         if self.paused_until[host.id] <= self.time:
+            if self.faults_on:
+                replaces = self.disk_losses is not None and isinstance(request, Reconfigure)
+                self.struck["replace" if replaces else OPERATOR_FAULTS[type(request)]] += 1
             self.request(host, request)
 
     # Clients.

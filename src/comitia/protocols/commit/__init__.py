@@ -69,6 +69,7 @@ PROTOCOL = Protocol(
         *CONSUS.models,
     ),
     specification=(*SPECIFICATIONS, *CONSUS.specifications),
+    leader_invariants=False,
 )
 
 TRANSACTIONS = Protocol(
@@ -78,6 +79,7 @@ TRANSACTIONS = Protocol(
     make=Transactions,
     invariants=(),
     view=transactions_view,
+    leader_invariants=False,
 )
 
 __all__ = ["CONSUS", "PROTOCOL", "TRANSACTIONS", "make"]

@@ -99,6 +99,7 @@ PROTOCOL = Protocol(
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
     quorum_needs=QUORUM_NEEDS,
+    leader_invariants=False,
 )
 
 __all__ = ["PROTOCOL", "MultiPaxos", "Options", "make"]

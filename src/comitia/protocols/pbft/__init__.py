@@ -122,6 +122,7 @@ PROTOCOL = Protocol(
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
     server_options={"audit_ms": 10_000, "primary_timeout_ms": 2000, "state_format": __version__},
+    leader_invariants=False,
 )
 
 __all__ = [

@@ -86,6 +86,7 @@ PROTOCOL = Protocol(
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
     quorum_needs=QUORUM_NEEDS,
+    leader_invariants=False,
 )
 
 __all__ = ["PROTOCOL", "Configuration", "Entry", "Options", "Raft", "Snapshot", "Tally", "make"]

@@ -78,6 +78,7 @@ PROTOCOL = Protocol(
     },
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
+    leader_invariants=False,
 )
 
 __all__ = ["PROTOCOL", "InMemoryReplica", "Options", "ViewstampedReplica", "make"]

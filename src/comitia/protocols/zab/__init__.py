@@ -90,6 +90,7 @@ PROTOCOL = Protocol(
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
     quorum_needs=QUORUM_NEEDS,
+    leader_invariants=False,
 )
 
 __all__ = ["PROTOCOL", "Configuration", "Options", "Snapshot", "Txn", "Vote", "ZabServer", "make"]

@@ -42,6 +42,9 @@ RECURRING = (
     "zone-loss",
 )
 
+ALWAYS_STRIKE = frozenset({*PARTITIONS, "clog", "jump", "backwards", "zone-loss"})
+"""The recurring faults that need no running victim; the others are counted where they find one."""
+
 DAMAGE_CHECKS = {"rot": detects_bit_rot, "misdirected": detects_misdirected_write}
 """The kinds of damage that a record may show when it is read back after a crash."""
 
@@ -93,6 +96,7 @@ class FaultInjector:
             for link in range(len(sim.link_slowdown)):
                 sim.link_slowdown[link] = rng.choose((1, 1, 1, 4, 20))
         if "clock" in self.enabled:
+            sim.struck["clock"] += len(sim.hosts)
             for host in sim.hosts.values():
                 host.clock_offset += rng.between(0, 1_000_000 * sim.time_unit_us)
                 self.set_clock_rate(host, TRUE_CLOCK_RATE + rng.between(-20, 20))
@@ -145,6 +149,8 @@ class FaultInjector:
         elif self.sim.faults_on and name == "await_leader":
             self.await_leader(target)
         elif self.sim.faults_on:
+            if name in ALWAYS_STRIKE:
+                self.sim.struck[name] += 1
             getattr(self, f"do_{name.replace('-', '_')}")()
             self.schedule_next(name)
 
@@ -258,6 +264,7 @@ class FaultInjector:
     # Processes.
 
     def do_crash(self) -> None:
+        self.sim.struck["crash"] += bool(self.running_hosts())
         writing = [host for host in self.running_hosts() if host.pending_writes]
         prefer_writing = self.rng.below(2)
         if writing and prefer_writing:
@@ -266,6 +273,7 @@ class FaultInjector:
             self.crash(victim)
 
     def do_blackout(self) -> None:
+        self.sim.struck["blackout"] += bool(self.running_hosts())
         for host in self.running_hosts():
             self.crash(host)
 
@@ -287,9 +295,12 @@ class FaultInjector:
         surviving_writes = rng.between(0, len(host.pending_writes))
         if "torn" in self.enabled:
             check_torn_write(host, surviving_writes, rng)
-        damage_checks = [check for name, check in DAMAGE_CHECKS.items() if name in self.enabled]
-        if damage_checks and self._may_damage_disk(host) and rng.chance(ALWAYS // 8):
-            detected = rng.choose(damage_checks)(host, surviving_writes, rng)
+            sim.struck["torn"] += 1
+        damages = [name for name in DAMAGE_CHECKS if name in self.enabled]
+        if damages and self._may_damage_disk(host) and rng.chance(ALWAYS // 8):
+            damage = rng.choose(damages)
+            sim.struck[damage] += 1
+            detected = DAMAGE_CHECKS[damage](host, surviving_writes, rng)
             assert detected, f"n{host.id} did not notice a damaged record"
             self.dead.add(host.id)
         sim.crash(host, surviving_writes)
@@ -330,12 +341,14 @@ class FaultInjector:
             host = self.rng.choose(running)
             self.sim.crash(host, surviving_writes=0)
             self.sim.format_disk(host)
+            self.sim.struck["amnesia"] += 1
             self.schedule(self.draw_duration(), "restart", host)
 
     def do_pause(self) -> None:
         if host := self.choose_victim():
             duration = self.draw_duration()
             self.sim.paused_until[host.id] = self.sim.time + duration
+            self.sim.struck["pause"] += 1
             self.sim.note("pause", host.id, f"for {duration // 1000} ms")
 
     def do_jump(self) -> None:
@@ -371,6 +384,7 @@ class FaultInjector:
             host = self.rng.choose(candidates)
             sim.crash(host, surviving_writes=0)
             sim.lose_disk(host)
+            sim.struck["lost-disk"] += 1
             sim.note("note", host.id, "its disk is lost")
             self.schedule(1 + self.rng.exponential(sim.time_unit_us * 100), "restart", host)
         sim.call_later(1000, self.do_lost_disk, None, self.rng)
@@ -384,6 +398,7 @@ class FaultInjector:
         if running := self.running_hosts():
             host = self.rng.choose(running)
             self.sim.disk_free_at[host.id] = self.sim.time + self.draw_duration()
+            self.sim.struck["full-disk"] += 1
 
     # Operators and hosts.
 
@@ -399,6 +414,7 @@ class FaultInjector:
         if candidates:
             host = self.rng.choose(candidates)
             self.sim.save_snapshot(host)
+            self.sim.struck["compact"] += 1
             self.schedule_snapshot_saved(host)
 
     def schedule_snapshot_saved(self, host: Host) -> None:
@@ -424,6 +440,7 @@ class FaultInjector:
             self.new_wire_version += rng.below(2)
             ids, first = list(self.sim.hosts), rng.below(len(self.sim.hosts))
             self.outdated = ids[first:] + ids[:first]
+            self.sim.struck["upgrade"] += 1
             self.upgrade_next_host()
 
     def upgrade_next_host(self) -> None:
@@ -554,7 +571,9 @@ class FaultInjector:
             sim.paused_until[host.id] = min(sim.paused_until[host.id], sim.time)
         live_ids = [id for id in sim.hosts if id not in self.dead and id not in sim.disk_replaced]
         if "minority" in self.enabled and self.enabled.isdisjoint((*MEMBERSHIP_FAULTS, "quorums")):
-            live_ids = self._bare_quorum(live_ids)
+            quorum = self._bare_quorum(live_ids)
+            sim.struck["minority"] += len(live_ids) - len(quorum)
+            live_ids = quorum
         for host in sim.hosts.values():
             if host.id in live_ids and host.node is None:
                 self.do_restart(host)

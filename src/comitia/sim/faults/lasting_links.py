@@ -79,6 +79,7 @@ class LastingLinks:
             self.run_for(self.rng.below(3 * self.timeout_us))
         cut = draw_cut(self.rng, sim.hosts, quorum)
         sim.injector.cut_for_good(cut)
+        sim.struck["lasting-cut"] += len(cut)
         self.await_lasting_leader(
             f"although {', '.join(f'n{id}' for id in quorum)} reach each other, with the links "
             f"{', '.join(f'n{src} to n{to}' for src, to in sorted(cut))} cut"
@@ -92,6 +93,7 @@ class LastingLinks:
         )
         round_trip_ms = timeout_ms * ROUND_TRIP_PERCENT // 100
         sim.min_delay = round_trip_ms * 1000 // 2
+        sim.struck["distance"] += 1
         where = f"at round trips of {round_trip_ms} ms"
         sim.note("note", 0, f"the members are {where}")
         view = self.await_lasting_leader(where)

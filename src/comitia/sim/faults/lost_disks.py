@@ -202,6 +202,7 @@ class DiskLossInjector:
         sim = self.sim
         if host.node is not None:
             sim.crash(host, self.rng.between(0, len(host.pending_writes)))
+        sim.struck["lost-disk" if values is None else "old-disk"] += 1
         sim.replace_disk(host, values, snapshots, durable_writes)
         self.admissions.identities[host.id] = identity
         self.copies[host.id].clear()

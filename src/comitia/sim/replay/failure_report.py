@@ -59,6 +59,8 @@ class ShrunkFailure:
     defaults: Defaults = field(default_factory=dict)
     has_view: bool = True
     """Whether the protocol has a view; if not, each step is shown with its changed attributes."""
+    voters: int = 0
+    """The number of voters at the start; nodes with higher ids wait to be added."""
 
     def __str__(self) -> str:
         return "\n".join(self.lines())
@@ -74,7 +76,7 @@ class ShrunkFailure:
         first_starts = [event for event in self.events if event.kind == "start" and not event.text]
         if self.healed_index is not None or failure.invariant not in LIVENESS_INVARIANTS:
             yield f"shrunk to {self.steps} steps:"
-        yield f"  started: {' '.join(sorted(f'n{event.node}' for event in first_starts))}"
+        yield self._cast({event.node for event in first_starts if event.node})
         step_lines = list(self._event_lines(self.events[: self.healed_index]))
         omitted = (
             max(0, len(step_lines) - MAX_PRINTED_STEPS) if self.steps > MAX_PRINTED_STEPS else 0
@@ -90,6 +92,12 @@ class ShrunkFailure:
         if failure.invariant in LIVENESS_INVARIANTS:
             yield f"  {failure.text}"
         yield f"replay:  {self.header.replay}"
+
+    def _cast(self, started: set[int]) -> str:
+        """Return the line that names the `started` nodes and the voters."""
+        line = f"  started: {_names(started)} (voters: {_names(range(1, self.voters + 1))}"
+        spares = [id for id in started if id > self.voters]
+        return f"{line}; spare, to be added: {_names(spares)})" if spares else f"{line})"
 
     def _event_lines(self, events: list[TraceEvent]) -> Iterator[str]:
         """Yield a line of text for each of `events`.  Skip events whose kind is in `HIDDEN_KINDS`,
@@ -169,9 +177,9 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
     steps = sum(not is_first_start(input, index, tape) for index, input in enumerate(tape))
     header = _header(protocol, failure, settings, traced)
     defaults = _field_defaults(input.arguments for input in (*tape, *recovery_tape))
-    has_view = protocol.view is not plain_view
+    has_view, voters = protocol.view is not plain_view, recording.plan.voters
     return ShrunkFailure(
-        failure, settings, steps, header, traced.trace, healed_index, defaults, has_view
+        failure, settings, steps, header, traced.trace, healed_index, defaults, has_view, voters
     )
 
 
@@ -278,7 +286,7 @@ def _new_replay(recording: Recording, replay_class: Callable[..., Cluster]) -> A
     replay = replay_class(
         list(recording.hosts),
         recording.make_node,
-        [type(invariant)() for invariant in recording.monitor.invariants],
+        recording.monitor.restarted(),
         recording.workload,
         recording.byzantine_ids,
     )
@@ -302,6 +310,10 @@ HIDDEN_KINDS = frozenset({"send", "sync", "note", "heal", "partition"})
 """The kinds of events that the printed counterexample omits; a message shows where it arrives."""
 CLIENT_KINDS = frozenset({"invoke", "ok", "fail", "info"})
 """Events of clients, whose operations may lack a key, a value or a result."""
+
+
+def _names(ids: Iterable[int]) -> str:
+    return " ".join(f"n{id}" for id in sorted(ids))
 
 
 def _format_event(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> str:

@@ -45,7 +45,7 @@ class HealingReplay(Replay):
         super().__init__(
             list(recording.hosts),
             recording.make_node,
-            [type(invariant)() for invariant in recording.monitor.invariants],
+            recording.monitor.restarted(),
             recording.workload,
             recording.byzantine_ids,
         )

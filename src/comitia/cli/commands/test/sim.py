@@ -273,6 +273,8 @@ def command(
         if seed is None
         else campaign.run_in_process(found)
     )
+    if campaign.has_run_seeds and not _print_notes(found, settings, campaign.results.tally):
+        code = code or int(seed is None)  # one seed need not draw a fault
     _print_counterexamples(found, settings, campaign.results.tally, seed, trace, form)
     sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
 
@@ -335,6 +337,11 @@ class _CampaignRunner:
         self._new = Tally()
         """The totals of this run, without the seeds that earlier runs have left in `--folder`."""
         self._began = time.monotonic()
+
+    @property
+    def has_run_seeds(self) -> bool:
+        """Whether seeds have ended in this run, and not only in earlier ones with `--folder`."""
+        return self._new.seeds > 0
 
     def run_in_process(self, protocol: Protocol) -> int:
         """Run one seed in this process, where a debugger can reach it; return the exit code."""
@@ -451,6 +458,8 @@ class _CampaignRunner:
         )
 
     def _summary(self) -> None:
+        from comitia.sim.seed_summary import describe_struck
+
         tally, lost = self.results.tally, self.results.lost
         missing = self._missing()
         mark = "✘" if tally.failed or lost else "!" if missing else "✔"
@@ -460,6 +469,8 @@ class _CampaignRunner:
             f"{rest}: {tally.events:,} events, {tally.served:,} operations served, "
             f"{tally.virtual_ms / 3_600_000:,.1f} virtual hours; {self._rates()}"
         )
+        if tally.struck:
+            click.echo(f"  {describe_struck(tally.struck)}")
         if tally.seeds and not (tally.failed or tally.served or tally.decided):
             click.echo(NO_PROGRESS)
         for invariant, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
@@ -469,6 +480,17 @@ class _CampaignRunner:
                 f"  lost: {len(lost)} seeds, the first is {min(lost)}, which {lost[min(lost)]}"
             )
             click.echo(f"alone:   {self._settings.command(self._name, f'--seed {min(lost)}')}")
+
+
+def _print_notes(protocol: Protocol, settings: Settings, tally: Tally) -> bool:
+    """Print the limits of what the clean seeds show; return False if their faults never struck."""
+    from comitia.sim.seed_summary import no_fault_struck, notes_on
+
+    for note in () if tally.failed else notes_on(protocol, settings, tally):
+        click.echo(f"  {note}")
+    if complaint := no_fault_struck(settings, tally):
+        click.echo(f"✘ {complaint}")
+    return not complaint
 
 
 def _print_counterexamples(

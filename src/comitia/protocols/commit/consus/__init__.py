@@ -48,4 +48,5 @@ CONSUS = Protocol(
     models=(models.consus, models.consus_take_over, models.consus_conflict),
     sizes=(3, 3, 4, 5),
     specification=SPECIFICATION,
+    leader_invariants=False,
 )
