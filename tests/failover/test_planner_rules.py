@@ -848,6 +848,14 @@ def test_a_blocked_test_write_only_raises_an_alarm_while_anything_progresses(gro
     assert plan.decision is None and "no failover: it makes progress" in plan.obstacle
 
 
+@pytest.mark.parametrize("deaf", [("db2",), ("db2", "db3")])
+def test_a_full_primary_that_locks_out_controllers_and_replicas_raises_an_alarm(group, deaf):
+    survey = group.planner(failing=frozenset({"db1"}), deaf=frozenset(deaf)).survey
+    seen = {name: each for name, each in survey.seen.items() if name != "db1"}
+    plan = Planner(group.topology, replace(survey, seen=seen), group.policy).plan()
+    assert plan.decision is None and ("no replica hears it" in plan.obstacle) == ("db3" in deaf)
+
+
 def test_heartbeats_are_no_progress(group):
     tracker, found = Tracker(Policy(servers=("db2",)), 0), group.world.observe("db2")
     for now_ms, offset, advancing in ((0, 0, False), (1000, 1, True), (10_000, 1, False)):

@@ -16,7 +16,13 @@ from comitia.failover.planning.actions import Action, Rebuild, Restart
 from comitia.failover.planning.observation import TEST_WRITE_MS, Observation, Tracker
 from comitia.failover.planning.position import Position
 from comitia.failover.servers import accounts
-from comitia.failover.servers.connection import NO_TABLE, Connection, ConnectionLost, ServerError
+from comitia.failover.servers.connection import (
+    NO_TABLE,
+    TOO_MANY_CONNECTIONS,
+    Connection,
+    ConnectionLost,
+    ServerError,
+)
 from comitia.failover.servers.dialect import Dialect
 from comitia.failover.servers.gap_record import clear_gap_record
 from comitia.failover.servers.headroom import Headroom
@@ -30,7 +36,9 @@ from comitia.system.logging import Logger
 PROBE_S, HURRIED_PROBE_S = 0.2, 0.015
 HURRY_S = 0.5
 """How long probes are frequent after something has happened."""
-CHECK_S, REJECTED_S = 10.0, 0.5
+CHECK_S = 10.0
+REJECTED_S, FULL_S = 0.5, 0.02
+"""The pause before the next login, after an error and after "Too many connections"."""
 ACTION_TIMEOUT_S = 80.0
 """STOP REPLICA may wait a minute for its applier."""
 _UNKNOWN_ACCOUNT = (ACCESS_DENIED, 1130)
@@ -114,7 +122,7 @@ class Agent:
         """Keep a session open until this task is cancelled."""
         settings = self._settings
         while True:
-            had_session = rejected = False
+            had_session, rejected_s = False, 0.0
             try:
                 address = settings.servers[self.name]
                 async with Link(
@@ -134,14 +142,16 @@ class Agent:
                 trouble = str(error)
             except ServerError as error:
                 self._tracker.answered(self.name, monotonic_ms(), error.code in _UNKNOWN_ACCOUNT)
-                trouble, rejected = str(error), True
+                # Clients that the server is about to refuse keep taking its reserved connection.
+                rejected_s = FULL_S if error.code == TOO_MANY_CONNECTIONS else REJECTED_S
+                trouble = str(error)
             self._next_action = None  # it was planned for the process that this session knew
             if not self.trouble:
                 log.warning("lost a server", server=self.name, reason=trouble)
             self._report(not self.trouble)
             self.trouble = trouble
-            if rejected:
-                await asyncio.sleep(REJECTED_S)
+            if rejected_s:
+                await asyncio.sleep(rejected_s)
             elif not had_session:
                 await asyncio.sleep(self._pause_s())
 

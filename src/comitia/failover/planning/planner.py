@@ -153,9 +153,11 @@ class Planner(Promotion):
             return f"the primary {name} is not among this controller's servers"
         if not self.unreachable(name) and self.survey.stuck:
             return f"the test write on {name} does not return; no failover: it makes progress"
+        listeners = self._listeners()
+        if name in self.survey.failing and not listeners:
+            return f"{name} answers only with errors, and no replica hears it; it stays the primary"
         if not self.unreachable(name):
             return ""
-        listeners = self._listeners()
         others = f"{' and '.join(listeners)} can" if listeners else "most controllers can"
         return f"no failover: the leading controller cannot reach {name}, but {others}"
 
