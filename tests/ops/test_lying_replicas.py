@@ -27,7 +27,7 @@ from comitia.node.admin.fault_tolerance import is_link_down
 from comitia.node.admin.peer_api import for_client
 from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.node.tls.keyring import Keyring, generate
-from comitia.ops import admin_requests, membership, status_requests
+from comitia.ops import admin_requests, leadership, membership, status_requests
 from comitia.ops.backup import _predates_signatures
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, service_addresses
 from comitia.ops.doctor import check_cluster
@@ -110,6 +110,7 @@ LIES = {
     "addresses": {"peers": [peer(id, 1) for id in IDS] * 3},
     "accusation": {"troubles": {"n3": "n3 lies: 666"}, "tolerates": -1, "instead_of": 3},
     "warnings": {"clocks": {"n3": 666_000}, "syncs": {"n3": 666.0}, "revenants": ("666",)},
+    "delay": {"leader_delay_ms": 666_000, "wanted_leader": 666},
     "figures": {"services": {"redis": Summary(stored={"keys": 666}, alarms={"FULL": "666"})}},
     "settings": {"settings": {"options.members_ask": "true"}},
     "division": {"budget": {"x": Usage(used=1, limit=0, refused=0)}},
@@ -164,6 +165,24 @@ def test_a_liar_cannot_hide_that_another_replica_is_down(replicas):
     del replicas.statuses[4]
     replicas.claim(2, 3, troubles={"n4": "n4 does not answer"})
     assert "DEGRADED, tolerates no crash and no Byzantine fault" in replicas.run("status")
+
+
+def test_the_status_shows_a_slow_primary_and_who_wants_another(replicas):
+    replicas.claim(1, leader_delay_ms=666_000)
+    replicas.claim(3, leader_delay_ms=2000, wanted_leader=4)
+    status = " ".join(replicas.run("status").split())
+    assert "DEGRADED, tolerates 1 crash or 1 Byzantine fault" in status
+    assert "n2 is a slow primary: requests wait 2.0 s" in status
+    assert "leader transfer n3" in status and "the owner of n3 wants n4" in status
+
+
+def test_an_owner_asks_only_its_own_replica_for_another_primary(replicas, monkeypatch):
+    asked = []
+    monkeypatch.setattr(leadership, "request_change", lambda *request: asked.append(request))
+    monkeypatch.setattr(leadership, "TRANSFER_S", 0)
+    said = replicas.run("leader", "transfer", "n3", nodes=ALL[3:])
+    assert said.startswith("the wish for n3 is recorded at n4; n2 leads\n2 owners must ask")
+    assert asked == [(ALL[3], "/leader", {"to": 3})]
 
 
 def test_a_malformed_address_from_a_replica_stops_no_command():

@@ -146,7 +146,8 @@ class Clients(Request):
 class Transfer(Request):
     """Hand leadership to member `to`.
 
-    The leader answers with None once it has asked `to` to take over.
+    The leader answers with None once it has asked `to` to take over.  Where members may be
+    Byzantine, each member takes this request as the wish of its own owner, and answers at once.
     """
 
     token: int

@@ -56,6 +56,10 @@ class View(Record):
     """The quorum system of the `voters`, unless they are simply counted."""
     joint: tuple[QuorumRule, ...] = ()
     """During a change of the voters or of their rule: the other systems that must also agree."""
+    leader_delay_ms: int = 0
+    """How long a Byzantine protocol's leader keeps requests waiting; 0 unless it is slow."""
+    wanted_leader: int | None = None
+    """The member that this node's owner wants as the leader, while too few other owners do."""
 
 
 class Appearance(Record, kw_only=True):

@@ -127,8 +127,7 @@ class LeaderHandover:
 
         Call this at the start of a shutdown, while clients are still served.
         """
-        leads = self._task is not None and self._local.view.leader == self._id
-        if not leads or self._storage.stuck is not None:
+        if self._task is None or not self._may_hand_over:
             return
         if self._local.is_halted or not (candidates := self._candidate_sync_ms()):
             return
@@ -138,6 +137,12 @@ class LeaderHandover:
                 await self._operations.transfer(to)
                 while self._local.view.leader in (None, self._id) and to in self._peers.connected:
                     await asyncio.sleep(LEAVE_POLL_S)
+
+    @property
+    def _may_hand_over(self) -> bool:
+        """Whether this member leads and can write.  A Byzantine leader chooses no successor."""
+        view = self._local.view
+        return view.leader == self._id and self._storage.stuck is None and not view.quorum
 
     def is_last_resort(self, id: NodeId) -> bool:
         """Return whether voter `id` has priority 0, while this member has a higher one."""
@@ -198,7 +203,7 @@ class LeaderHandover:
     def check_priorities(self) -> NodeId | None:
         """Return the voter that should take over now because of its priority, if there is one."""
         view, placements = self._local.view, self._application.placement.current
-        leads = view.leader == self._id and self._storage.stuck is None
+        leads = self._may_hand_over
         self._preferred.observe(self._peers.reports, leads=leads)
         if not leads or not placements.members:
             return None
@@ -238,7 +243,7 @@ class LeaderHandover:
         self._recent_commits.append(view.committed)
         previous_syncs, self._sync_count = self._sync_count, storage.syncs.count
         healthier, self._healthier_checks = self._healthier_checks, {}
-        if view.leader != self._id or storage.stuck is not None:  # a stuck node cannot transfer
+        if not self._may_hand_over:
             self._full_checks = self._slow_checks = 0
             return None
         candidates = self._candidate_sync_ms()

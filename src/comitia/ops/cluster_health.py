@@ -84,6 +84,11 @@ class ClusterHealth:
         return {name for service in self.services for name in service.alarms}
 
     @property
+    def has_slow_primary(self) -> bool:
+        """Whether f + 1 Byzantine replicas report that the primary keeps requests waiting."""
+        return self.reference.leader_delay_ms > 0
+
+    @property
     def verdict(self) -> str:
         """The overall state: HEALTHY, UNVERIFIED (some member's comparison is overdue),
         NO SPARE (no member may fail), DEGRADED, NOT SERVING or UNKNOWN (not `confirmed`).
@@ -92,7 +97,7 @@ class ClusterHealth:
             return "UNKNOWN"
         if not self.serves:
             return "NOT SERVING"
-        if self.troubles or self.alarms or self.data.disputes:
+        if self.troubles or self.alarms or self.data.disputes or self.has_slow_primary:
             return "DEGRADED"
         if self.tolerates <= 0:
             return "NO SPARE"
@@ -184,6 +189,7 @@ def _assess_replicas(replicas: ReplicaStatuses, failed: Mapping[int, str]) -> Cl
             f"n{id} is repaired ({kind}): see `comitia events`, and check its machine"
             for id, kind in repaired_faults(replicas)
         ),
+        *_primary_notes(replicas),
         *_own_reports(replicas),
         *_non_members(members, troubles, replicas),
         *_budgets(replicas),
@@ -240,6 +246,26 @@ def _replica_services(replicas: ReplicaStatuses) -> list[ServiceSummary]:
         )
         for name, each in replicas.agreed.services.items()
     ]
+
+
+def _primary_notes(replicas: ReplicaStatuses) -> Iterator[str]:
+    """Yield a warning about a slow primary, and the wishes of owners for another one."""
+    agreed = replicas.agreed
+    if agreed.leader not in agreed.voters:
+        return
+    if agreed.leader_delay_ms:
+        successor = agreed.voters[(agreed.voters.index(agreed.leader) + 1) % len(agreed.voters)]
+        yield (
+            f"n{agreed.leader} is a slow primary: requests wait "
+            f"{agreed.leader_delay_ms / 1000:.1f} s for it. To replace it, {replicas.needed} "
+            f"owners run this at their own replicas: comitia leader transfer n{successor}"
+        )
+    for status in replicas.witnesses:
+        if status.wanted_leader in agreed.voters and status.epoch == agreed.epoch:
+            yield (
+                f"the owner of n{status.node} wants n{status.wanted_leader} as the primary; "
+                f"n{agreed.leader} stays until {replicas.needed} owners want another"
+            )
 
 
 def _own_reports(replicas: ReplicaStatuses) -> Iterator[str]:

@@ -5,16 +5,27 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from comitia.clients.admin import STATUS_TIMEOUT_S
+from comitia.clients.untrusted import printable
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.admin_requests import ChangeRejected, request_change
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
 from comitia.ops.byzantine.trust import NoAgreement
+from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.cluster_health import assess_health
-from comitia.ops.cluster_status import ClusterStatus, ClusterUnreachable, cluster_status, node_names
+from comitia.ops.cluster_status import (
+    DEFAULT_NODES,
+    ClusterStatus,
+    ClusterUnreachable,
+    cluster_status,
+    node_names,
+)
 from comitia.ops.errors import OperationError
+from comitia.ops.status_requests import StatusRequests
 
 ELECTION_S = 5.0
 """How long to wait for a leader while enough voters are up to elect one."""
@@ -117,7 +128,7 @@ def transfer_leadership(nodes: tuple[str, ...], id: int) -> int | None:
             request_change(at, "/leader", {"to": id})
         return None
     if leader.quorum:
-        raise OperationError(f"nobody chooses the primary of {leader.protocol}: it rotates by view")
+        raise OperationError(f"owners choose the primary of {leader.protocol}: see `want_primary`")
     request_change(at, "/leader", {"to": id})
     for attempts_left in reversed(range(ATTEMPTS)):
         if (epoch := _await_leader(nodes, id)) is not None:
@@ -126,6 +137,50 @@ def transfer_leadership(nodes: tuple[str, ...], id: int) -> int | None:
             with suppress(ClusterUnreachable, ChangeRejected):  # an election is still in progress
                 request_change(find_leader(nodes)[1], "/leader", {"to": id})
     raise OperationError(f"n{id} was asked to take over and has not: see `comitia status`")
+
+
+class PrimaryWish(NamedTuple):
+    """The outcome of `want_primary`, as the replicas that were asked report it."""
+
+    asked: tuple[int, ...]
+    """The replicas that have taken the wish."""
+    needed: int
+    """The number of owners that replace a primary."""
+    primary: int | None
+    view: int
+
+
+def byzantine_replicas(nodes: tuple[str, ...]) -> dict[str, NodeStatus]:
+    """Return the statuses of the Byzantine replicas at `nodes`, and ask no other address."""
+    requests = StatusRequests(STATUS_TIMEOUT_S)
+    requests.ask(nodes or DEFAULT_NODES)
+    return {at: answer.status for at, answer in requests.answers.items() if answer.is_byzantine}
+
+
+def want_primary(replicas: Mapping[str, NodeStatus], id: int) -> PrimaryWish:
+    """Tell `replicas` that their owners want `id` as the primary, and wait briefly for that.
+
+    Raises OperationError if none of them takes the wish.
+    """
+    asked, errors = {}, []
+    for at, status in replicas.items():
+        try:
+            request_change(at, "/leader", {"to": id})
+            asked[at] = status
+        except OperationError as error:
+            errors.append(printable(str(error)))
+    if not asked:
+        raise OperationError("; ".join(dict.fromkeys(errors)))
+    ids = tuple(sorted({status.node for status in asked.values()}))
+    needed = max_faulty(max(len(status.voters) for status in asked.values())) + 1
+    deadline_s = time.monotonic() + (ELECTION_S if len(ids) >= needed else TRANSFER_S)
+    while True:
+        asked |= byzantine_replicas(tuple(asked))
+        views = [(status.leader, status.epoch) for status in asked.values()]
+        primary, view = max(views, key=views.count)
+        if primary == id or time.monotonic() > deadline_s:
+            return PrimaryWish(ids, needed, primary, view)
+        time.sleep(POLL_S)
 
 
 def _await_leader(nodes: tuple[str, ...], id: int) -> int | None:

@@ -428,7 +428,7 @@ class AdminApi:
         return await self._run_operation(request, perform)
 
     async def leader(self, request: Request) -> Response:
-        """Transfer leadership to another member; the request must be sent to the leader."""
+        """Transfer leadership: at the leader, or at f + 1 replicas that may be Byzantine."""
 
         async def perform(body: bytes) -> None:
             await self._host.handover.transfer(msgspec.json.decode(body, type=LeaderChange).to)

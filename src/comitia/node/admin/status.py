@@ -157,6 +157,10 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The initial members with which the node would bootstrap a cluster after losing its disk;
     empty if it would not, and None from an earlier version.
     """
+    leader_delay_ms: int = 0
+    """How long a Byzantine protocol's leader keeps requests waiting; 0 unless it is slow."""
+    wanted_leader: int | None = None
+    """The member that this node's owner wants as the leader, while too few other owners do."""
 
     @property
     def members(self) -> Members:
@@ -266,6 +270,8 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         joint=view.joint,
         majorities_only=majorities_only(host.id, view, links.reports),
         evidence=view.evidence,
+        leader_delay_ms=view.leader_delay_ms,
+        wanted_leader=view.wanted_leader,
         diagnosis=host.application.contents.diagnosis(),
         integrity=integrity(host).without_keys(),
         settings={} if links.settings is None else links.settings.values(),

@@ -112,6 +112,10 @@ class ReplicaStatuses(dict[int, NodeStatus]):
             epoch=epoch,
             led=True,
             leader=leader,
+            leader_delay_ms=reached(
+                (s.leader_delay_ms for s in statuses if (s.epoch, s.leader) == (epoch, leader)),
+                needed,
+            ),
             last=reached((s.last for s in statuses), needed),
             committed=reached((s.committed for s in statuses), needed),
             applied=reached((s.applied for s in statuses), needed),

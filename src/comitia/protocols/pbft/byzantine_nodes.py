@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from hashlib import blake2b
 from typing import Final, TypeVar
 
-from comitia.kernel import Message, NodeId, Out, Request, Slot, Timer, replace
+from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot, Timer, replace
 from comitia.protocols.pbft import byzantine_nodes_macs as unsigned
 from comitia.protocols.pbft.keys import Keys
 from comitia.protocols.pbft.membership import encode_wish
@@ -70,7 +70,8 @@ class Liar(PbftReplica):
         self.liars, self.seed, self.attacks = liars, seed, attacks
         self.draws = self.messages_sent = 0
         self.received_messages: tuple[Message, ...] = ()
-        self.delayed_messages: tuple[tuple[NodeId, Message], ...] = ()
+        self.delayed_messages: tuple[tuple[Micros, NodeId, Message], ...] = ()
+        """The messages that `slow` holds back, each with the time at which it is due."""
         self.twin: PbftReplica | None = None
 
     def fresh(self) -> PbftReplica:
@@ -119,9 +120,7 @@ class Liar(PbftReplica):
 
     def on_timer(self, timer: Timer, out: Out) -> None:
         if timer == "lie":
-            delayed, self.delayed_messages = self.delayed_messages, ()
-            for to, message in delayed:
-                out.send(to, message)
+            self.release_delayed(out)
         elif timer.startswith(TWIN_PREFIX):
             if self.twin is not None:
                 self.twin.on_timer(timer.removeprefix(TWIN_PREFIX), TwinOutput(self, out))
@@ -142,6 +141,26 @@ class Liar(PbftReplica):
         if self.twin is not None:
             self.twin.on_turn(TwinOutput(self, out))
         super().on_turn(AttackOutput(self, out))
+
+    def delay(self, to: NodeId, message: Message, out: Out) -> None:
+        """Hold `message` back for most of the others' timeout."""
+        delay_ms = self.options.view_change_timeout_ms * 4 // 5
+        if not self.delayed_messages:
+            out.set_timer("lie", after=(delay_ms, delay_ms))
+        if len(self.delayed_messages) < MAX_DELAYED:
+            self.delayed_messages += ((out.now + 1000 * delay_ms, to, message),)
+
+    def release_delayed(self, out: Out) -> None:
+        """Send the delayed messages that are due, and set the timer for the next one."""
+        held = self.delayed_messages
+        now = max(out.now, held[0][0])  # the timer was set for the first, whatever the clock says
+        self.delayed_messages = tuple(each for each in held if each[0] > now)
+        for due, to, message in held:
+            if due <= now:
+                out.send(to, message)
+        if self.delayed_messages:
+            wait_ms = 1 + (self.delayed_messages[0][0] - now) // 1000
+            out.set_timer("lie", after=(wait_ms, wait_ms))
 
     def assent(self, src: NodeId, message: Message, out: Out) -> None:
         """Send `src` votes for whichever batch its message names, even conflicting ones."""
@@ -185,11 +204,12 @@ class AttackOutput(Out):
             self.out.send(to, message)
             return
         liar.messages_sent += 1
-        for rewritten in ATTACKS[liar.attack](liar, to, message):
-            self.out.send(to, rewritten)
-        if liar.delayed_messages:
-            delay_ms = liar.options.view_change_timeout_ms * 4 // 5
-            self.out.set_timer("lie", after=(delay_ms, delay_ms))
+        attack = liar.attack
+        for rewritten in ATTACKS[attack](liar, to, message):
+            if attack == "slow":
+                liar.delay(to, rewritten, self.out)
+            else:
+                self.out.send(to, rewritten)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         for rewritten in ATTACKS[self.liar.attack](self.liar, to, message):
@@ -294,8 +314,7 @@ def choosy(liar: Liar, to: NodeId, message: Message) -> Messages:
 
 def slow(liar: Liar, to: NodeId, message: Message) -> Messages:
     """delays every message until just before the others time out"""
-    liar.delayed_messages = (*liar.delayed_messages[-MAX_DELAYED:], (to, message))
-    return ()
+    return (message,)
 
 
 def censor(liar: Liar, to: NodeId, message: Message) -> Messages:
@@ -463,14 +482,15 @@ def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Messages:
 
 
 def usurp(liar: Liar, to: NodeId, message: Message) -> Messages:
-    """asks for a configuration whose only members are Byzantine"""
-    if isinstance(message, Status):
+    """asks for a configuration whose only members are Byzantine, and to be the primary"""
+    if isinstance(message, Status) and liar.id in liar.members:
         epoch = liar.configuration.epoch
         # STATUS is periodic, so the request for the new membership is repeated with it.
         wish = encode_wish(Wish(epoch, tuple(sorted(liar.liars))))
         counter = UNUSED_COUNTER + epoch  # new in each epoch, or it would count as a duplicate
         timestamp = (liar.lifetime << COUNTER_BITS) + counter
-        return (message, liar.signed(ClientRequest(liar.id, timestamp, wish)))
+        status = replace(message, wanted_view=liar.next_view_of(liar.id))
+        return (status, liar.signed(ClientRequest(liar.id, timestamp, wish)))
     return (message,)
 
 

@@ -107,6 +107,7 @@ class Membership(Section):
         self.prepares, self.commits, self.checkpoints = Map(), Map(), Map()
         self.committed, self.view_changes = Map(), Map()
         self.discard_view_change_messages()
+        self.forget_primary()
         self.snapshot_votes = Map(
             {id: votes for id, votes in self.snapshot_votes.items() if id in self.members}
         )

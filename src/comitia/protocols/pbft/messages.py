@@ -408,6 +408,8 @@ class Status(Message):
     """Whether the sender takes `Attestation` and `Exhibit`, which older versions cannot decode."""
     client_keys: bytes | None = None
     """Without a record: the fingerprints of the client keys that the sender has, if it says."""
+    wanted_view: int = 0
+    """The view that the sender wants instead of `view`, or 0: see `slow_primary.py`."""
 
 
 class CatchUp(Message):

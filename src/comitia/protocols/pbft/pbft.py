@@ -28,6 +28,7 @@ from comitia.protocols.pbft.read_only import ReadOnlyRequests
 from comitia.protocols.pbft.record import Approve
 from comitia.protocols.pbft.requests import Requests
 from comitia.protocols.pbft.retransmission import CatchingUp
+from comitia.protocols.pbft.slow_primary import SlowPrimary
 from comitia.protocols.pbft.state_transfer import StateTransfer
 from comitia.protocols.pbft.tentative import TentativeExecution
 from comitia.protocols.pbft.view_change import ViewChanges
@@ -47,6 +48,7 @@ class PbftReplica(
     TentativeExecution,
     Checkpoints,
     ViewChanges,
+    SlowPrimary,
     StateTransfer,
     CatchingUp,
     Rejoining,

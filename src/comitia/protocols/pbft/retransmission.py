@@ -67,6 +67,8 @@ class CatchingUp(Section):
             return
         self.resend_requests(out)
         self.probe_silent_primary()
+        self.measure_primary(stuck)
+        self.follow_owners(out)
         if self.audits:
             self.on_audit_tick(out)
         if not self.entered:
@@ -93,6 +95,7 @@ class CatchingUp(Section):
             self.forgotten,
             self.audits,
             self.client_key_report(),
+            self.wanted_view,
         )
 
     def client_key_report(self) -> bytes | None:
@@ -191,6 +194,7 @@ class CatchingUp(Section):
         self.progress_reports = self.progress_reports.set(src, (self.ticks, message.executed))
         self.record_member_progress(src, message, out)
         self.record_client_keys(src, message)
+        self.hear_wanted_view(src, message)
         if message.audits and src in self.members:
             self.auditing_peers |= {src}
         elif src in self.auditing_peers:

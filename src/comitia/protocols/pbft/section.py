@@ -241,6 +241,10 @@ class Section(Proofs, ABC):
     def source(self) -> NodeId:
         """The member to ask for a snapshot."""
 
+    @abstractmethod
+    def beats(self, weight: int) -> int:
+        """Return how many ticks a message of `weight` bytes may take to arrive."""
+
     # lost_disk_recovery.py
 
     @abstractmethod
@@ -284,6 +288,31 @@ class Section(Proofs, ABC):
         out: Out,
     ) -> None:
         """Enter a view as a backup, after its NEW-VIEW was verified."""
+
+    # slow_primary.py
+
+    @abstractmethod
+    def measure_primary(self, stuck: bool) -> None:
+        """At a tick, count how long requests have waited for their PRE-PREPARE.  Unless this
+        replica is `stuck`, the longest wait since its last progress becomes one measurement.
+        """
+
+    @abstractmethod
+    def forget_primary(self) -> None:
+        """Discard the measurements and the owners' wishes, which concern the view that ends."""
+
+    @property
+    @abstractmethod
+    def wanted_view(self) -> int:
+        """The later view that this replica's owner or f + 1 members want; 0 if there is none."""
+
+    @abstractmethod
+    def hear_wanted_view(self, src: NodeId, message: Status) -> None:
+        """Record which view the member `src` wants instead of the present one."""
+
+    @abstractmethod
+    def follow_owners(self, out: Out) -> None:
+        """Start a view change if a quorum wants a later view."""
 
     # authenticators.py
 

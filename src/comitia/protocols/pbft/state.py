@@ -327,6 +327,12 @@ class State(Replica):
         self.own_view_change: ViewChange | UnsignedViewChange | None = None
         self.view_change_sends = 0
 
+        # The primary of this view: how slow it is, and who wants another.
+        self.unordered_ticks: Map[Key, int] = Map()  # of the requests without a PRE-PREPARE
+        self.longest_wait = 0  # the most such ticks since the last measurement
+        self.primary_delays: tuple[int, ...] = ()  # the latest measurements
+        self.wanted_views: Map[NodeId, int] = Map()
+
         # View changes without signatures.
         self.view_change_digests: Map[NodeId, Digest] = Map()  # the digests of `view_changes`
         self.acks: Map[tuple[NodeId, NodeId], ViewChangeAck] = Map()  # by (receiver, sender)

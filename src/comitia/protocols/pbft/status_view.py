@@ -40,4 +40,6 @@ def view(node: PbftReplica) -> View:
         quorum=node.quorum,
         suspects=tuple(sorted(node.suspects.items())),
         evidence=node.current_evidence,
+        leader_delay_ms=node.primary_delay_ms,
+        wanted_leader=node.wanted_primary,
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from comitia._deprecated.members import old_members
-from comitia.kernel import Map, NodeId, Out, Table, Transfer, fired, received
+from comitia.kernel import Map, NodeId, Out, Table, fired, received
 from comitia.protocols.pbft.messages import (
     Batch,
     NewView,
@@ -37,6 +37,7 @@ class ViewChanges(Section):
         self.accepted = Table()
         self.new_view, self.new_view_timer_set, self.timed_request = None, False, None
         self.consecutive_view_changes += 1
+        self.forget_primary()
         out.cancel_timer("view-change")
         self.send_view_change(self.members, out)
 
@@ -180,6 +181,7 @@ class ViewChanges(Section):
         """
         self.entered, self.new_view_timer_set, self.timed_request = True, False, None
         self.entered_tick = self.ticks
+        self.forget_primary()
         out.cancel_timer("view-change")
         self.stabilise(stable)
         self.accepted = Table()
@@ -194,6 +196,3 @@ class ViewChanges(Section):
         self.queue_again()
         for sequence in self.accepted:
             self.check(sequence, out)
-
-    def on_transfer(self, request: Transfer, out: Out) -> None:
-        out.refuse(request, "who is the primary follows from the view; none can hand over")
