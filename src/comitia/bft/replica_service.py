@@ -27,6 +27,7 @@ from comitia.bft.messages import (
     timestamp,
 )
 from comitia.bft.receipt_signatures import ReceiptSigner
+from comitia.bft.record_keeper import RecordKeeper
 from comitia.bft.replica_tracking import designated_replier
 from comitia.bft.replica_votes import ReplicaVoter, apply_vote, decode_vote
 from comitia.kernel import NodeId, Propose, Request, Slot
@@ -141,11 +142,14 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         self._receipts = ReceiptSigner()
         self._voter: ReplicaVoter | None = None
         self._certifier: LevelCertifier | None = None
+        self._keeper: RecordKeeper | None = None
         self.contents = _DiagnosedContents(self.diagnosis)
         self.on_change: Callable[[], None] = lambda: None
         """A program's callback, after each turn that has changed the state machine."""
 
     def after_turn(self) -> None:
+        if self._keeper is not None:
+            self._keeper.follow()
         has_changed = self._changed
         super().after_turn()
         if has_changed:
@@ -194,6 +198,8 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         super().attach(host)
         self._refuse_own_writes()
         node = host.node
+        if isinstance(node, PbftReplica):
+            self.agreement = self._keeper = RecordKeeper(host, node, self.machine)
         if isinstance(node, PbftReplica) and node.permits is is_authorized:
             self._voter = ReplicaVoter(host, node, self.machine)
             self._certifier = LevelCertifier(host, node, self.machine)
@@ -292,7 +298,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         """
         if src > 0 and self._certifier is not None:
             self._certifier.on_announcement(src, payload)
-        if src > 0 or not self.member:
+        if src > 0 or not self.member or not self._admits(src):
             return
         try:
             ask: ReplicaQuery = decode_query(payload)
@@ -429,7 +435,11 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             ),
             attestation=self._attest(client, timestamp, vote, result) if attests else None,
         )
-        self.host.send_application(client, encode(reply))
+        if self._admits(client):
+            self.host.send_application(client, encode(reply))
+
+    def _admits(self, client: NodeId) -> bool:
+        return self._keeper is None or self._keeper.admits(client)
 
     def write_refused(self, reason: str | None) -> None:
         super().write_refused(reason)

@@ -34,6 +34,7 @@ TASKS = {
         "dashboard",
         "events",
         "members",
+        "record",
         "leader",
         "verify",
         "skip",

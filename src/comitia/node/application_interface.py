@@ -18,7 +18,7 @@ from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.kernel.uniformity import Equal
 from comitia.node.application_files import ApplicationFiles
-from comitia.node.features import Contents, MemberPlacement, Stalls
+from comitia.node.features import Agreement, Contents, MemberPlacement, Stalls
 from comitia.node.flow_control import FlowControl
 from comitia.node.peers import Peers
 from comitia.node.transport.peer_status import MemoryReport
@@ -69,6 +69,7 @@ class Application:
     stalls = Stalls()
     contents = Contents()
     placement = MemberPlacement()
+    agreement = Agreement()
     applies_early = False
     """Whether `apply` may get a decided value before this node's own log has it on disk.
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from comitia.kernel import NodeId
+from comitia.kernel import NodeId, Request
 from comitia.kernel.placement import Placements
 from comitia.node.content_report import ContentReport
 from comitia.node.stall_report import Stall
 
+NO_RECORD = "only replicas of pbft keep a record"
 NO_PLACEMENTS = "only servers of raft, multipaxos, viewstamped and zab have zones and priorities"
 
 
@@ -62,6 +63,21 @@ class Contents:
 
     def on_repair_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Handle a frame of one of the kinds `frames.REPAIR`."""
+
+
+class Agreement:
+    """Lets the owners of Byzantine replicas agree on a record of replicas, clients and code."""
+
+    def report(self) -> object | None:
+        """Return the record and the open proposals; None if the application keeps no record."""
+        return None
+
+    def request_for(self, decision: bytes) -> Callable[[int], Request]:
+        """Check a `decision` of this member's owner; return its request as a function of the token.
+
+        Raises ValueError.
+        """
+        raise ValueError(NO_RECORD)
 
 
 class MemberPlacement:

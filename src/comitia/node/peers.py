@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from comitia.kernel import NodeId, Replica
+from comitia.kernel import NodeId, Replica, replace
 from comitia.node.local_node import LocalNode
 from comitia.node.setting_rules import NOT_INSTALLED
-from comitia.node.tls.keyring import Keyring
+from comitia.node.tls.keyring import Keyring, RecordedKeys
+from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import MemoryReport, PeerReport
 from comitia.system.addresses import Address
@@ -139,6 +140,22 @@ class Peers:
         return tuple(
             (id, str(entry.peer), certificates[id]) for id, entry in entries if entry is not None
         )
+
+    def follow_record(
+        self, keys: RecordedKeys, addresses: Mapping[NodeId, Address], now_ms: int
+    ) -> None:
+        """Connect as the record of a Byzantine cluster says: see `Keyring.follow_record`.
+
+        `addresses` count only for replicas of which this member knows none.
+        """
+        keyring, book = self._links.keyring, self._links.book
+        if not isinstance(keyring, Keyring):
+            return
+        before = set(keyring.certificates)
+        keyring.follow_record(keys)
+        left = filter(None, map(book.entry, sorted(before.difference(keyring.certificates))))
+        joined = [AddressEntry(id, at) for id, at in addresses.items() if book.entry(id) is None]
+        book.update([*joined, *(replace(entry, gone=True) for entry in left)], now_ms)
 
     @property
     def connections_made(self) -> int:

@@ -169,7 +169,8 @@ def plan_replacement(
         )
     # A change that changes nothing shows that this configuration is committed, and can be changed.
     # After its first change, CASPaxos would announce even that one to the lost member, for ever.
-    if coordinator.led or coordinator.epoch == 0:
+    # The owners of Byzantine replicas have approved the new voters, and no longer the present ones.
+    if not coordinator.quorum and (coordinator.led or coordinator.epoch == 0):
         change_members(nodes, coordinator.members, coordinator.members, leaving=member)
     members = {*coordinator.voters, *coordinator.learners}
     if address is None:

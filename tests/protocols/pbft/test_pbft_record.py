@@ -214,12 +214,10 @@ def test_a_newcomer_learns_the_record_from_a_snapshot_and_replaces_a_replica():
     for id in (1, 2, 3, 4):
         cluster.compact(id)
     replace = Change((Participant(5, KEYS[5]),), remove=(4,))
-    cluster.ask(1, Approve(99, replace))
-    cluster.fire(1, "approval")
-    assert cluster.refusal(99) == "n5 did not catch up; is it running?"
     cluster.crash(4)
+    assert cluster.approve(replace, 1, 2, 3) == ""
+    assert cluster.nodes[1].members == (1, 2, 3, 4), "n5 has not caught up"
     cluster.start(5)
-    cluster.approve(replace, 1, 2, 3)
     cluster.elapse(lambda: cluster.nodes[5].members == (1, 2, 3, 5))
     assert cluster.installed and cluster.clients() == [-1]
     cluster.send(cluster.request(-2, b"revoked"))

@@ -125,7 +125,7 @@ class AdminOperations:
         """
         keyring = self._host.links.keyring
         keys = () if keyring is None else keyring.keys_of(voters)
-        await self._request(
+        await self.ask(
             lambda token: Reconfigure(token, voters, learners, keys, expected, successors)
         )
 
@@ -259,7 +259,7 @@ class AdminOperations:
                 "not all members are known to support quorum systems: upgrade, start or remove "
                 f"{', '.join(f'n{id}' for id in outdated)}; nothing was changed"
             )
-        await self._request(lambda token: SetQuorums(token, rule, expected))
+        await self.ask(lambda token: SetQuorums(token, rule, expected))
 
     def _restore_entries(
         self, newcomers: Collection[NodeId], before: Mapping[NodeId, AddressEntry]
@@ -373,7 +373,7 @@ class AdminOperations:
         Raises OperationRefused if the node refuses.  If this call is cancelled, the transfer may
         still happen.
         """
-        await self._request(lambda token: Transfer(token, to))
+        await self.ask(lambda token: Transfer(token, to))
 
     async def catch_up(self) -> None:
         """Wait until this member has applied every write that was acknowledged before the call.
@@ -384,7 +384,7 @@ class AdminOperations:
         while slot is None or self._host.applied < slot:
             try:
                 if slot is None:
-                    slot = await self._request(Read)
+                    slot = await self.ask(Read)
             except OperationRefused as error:  # for instance between two leaders
                 log.debug("not caught up", reason=str(error))
             await asyncio.sleep(POLL_S)
@@ -396,7 +396,11 @@ class AdminOperations:
             if not future.done():
                 future.set_exception(TimeoutError())
 
-    async def _request(self, make_request: Callable[[int], Request]) -> Any:
+    async def ask(self, make_request: Callable[[int], Request]) -> Any:
+        """Pass the node the request that `make_request` returns for a token; await the answer.
+
+        Raises OperationRefused.  If this call is cancelled, the request may still take effect.
+        """
         if self._stopping:
             raise TimeoutError
         token = next(self._tokens)

@@ -32,6 +32,7 @@ from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.integrity import repair_events
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
+from comitia.node.admin.owner_consent import OwnerConsent, SignedDecision
 from comitia.node.admin.peer_api import PeerApi
 from comitia.node.admin.profiling import sample_stacks, set_log_level
 from comitia.node.admin.relay import MAX_RELAYS, RelayedResponse, needs_operator
@@ -40,6 +41,7 @@ from comitia.node.admin.status import NodeStatus, status, unready
 from comitia.node.admin.verification import Verifications, VerifyRequest
 from comitia.node.application_files import whole_digest
 from comitia.node.clocks import wall_ms
+from comitia.node.features import NO_RECORD
 from comitia.node.host import Host
 from comitia.node.storage import backup_file
 from comitia.node.storage.compaction import SnapshotBusy
@@ -60,6 +62,8 @@ OPERATION_S = 15.0
 CLOSING_S = 1.0
 """How long each phase of the server's shutdown may take: see `HttpServer.close`."""
 BODY_BYTES = 1 << 16
+RECORD_BYTES = 1 << 20
+"""The limit for a change of the record, which may have the certificates of all clients."""
 CONNECTIONS = 128
 """Beyond this many connections, idle ones are closed; fewer if the limit on open files is low."""
 LISTEN_BACKLOG = 32
@@ -180,6 +184,8 @@ class AdminApi:
         self._metrics = Metrics(host)
         self._digest_task: asyncio.Task[dict[str, object]] | None = None
         self._profiling = False
+        keyring = host.links.keyring
+        self._consent = OwnerConsent(keyring) if isinstance(keyring, Keyring) else None
         self.verifications = Verifications(host)
         self.certification = Certification(host)
         self.peer_port = RelayConnections(host.links)
@@ -208,6 +214,7 @@ class AdminApi:
                 Route("/log", self.log, methods=["POST"]),
                 Route("/profile", self.profile, methods=["POST"]),
                 Route("/members", self.members, methods=["POST"]),
+                Route("/record", self.record, methods=["GET", "POST"]),
                 Route("/reserve", self.reserve, methods=["POST"]),
                 Route("/quorums", self.quorums, methods=["POST"]),
                 Route("/leader", self.leader, methods=["POST"]),
@@ -408,6 +415,22 @@ class AdminApi:
 
         return await self._run_operation(request, perform)
 
+    async def record(self, request: Request) -> Response:
+        """Report the record of a Byzantine cluster, or take a decision of this replica's owner."""
+        host, consent = self._host, self._consent
+        agreement = host.application.agreement
+        if consent is None or (report := agreement.report()) is None:
+            return error_response(409, NO_RECORD)
+        if request.method != "POST":
+            answer = {"replica": host.id, "challenge": consent.challenge, "report": report}
+            return json_response(answer)
+
+        async def perform(body: bytes) -> None:
+            decision = consent.accept(msgspec.json.decode(body, type=SignedDecision))
+            await host.operations.ask(agreement.request_for(decision))
+
+        return await self._run_operation(request, perform, RECORD_BYTES)
+
     async def reserve(self, request: Request) -> Response:
         """Hand out an unused node ID; the request must be sent to the leader."""
 
@@ -570,11 +593,14 @@ class AdminApi:
         return None
 
     async def _run_operation(
-        self, request: Request, perform: Callable[[bytes], Awaitable[dict[str, object] | None]]
+        self,
+        request: Request,
+        perform: Callable[[bytes], Awaitable[dict[str, object] | None]],
+        max_bytes: int = BODY_BYTES,
     ) -> Response:
         if (refusal := self._refuse_change(request)) is not None:
             return refusal
-        body = await read_body(request, BODY_BYTES)
+        body = await read_body(request, max_bytes)
         if isinstance(body, Response):
             return body
         try:

@@ -41,7 +41,7 @@ def import_certificates(
     sources = dict.fromkeys(known, path)
     imported = {}
     for file in files:
-        offered = _read_exported(file)
+        offered = read_exported(file)
         for id, certificate in offered.items():
             if known.get(id, certificate) != certificate:
                 conflict = f"{file} has another key for {name_of(id)} than {sources[id]}"
@@ -67,7 +67,8 @@ def _is_own(directory: Path, id: NodeId) -> bool:
     return (directory / f"{name_of(id)}.pem").exists()
 
 
-def _read_exported(file: Path) -> dict[NodeId, bytes]:
+def read_exported(file: Path) -> dict[NodeId, bytes]:
+    """Return the certificates in the output of `keys export`.  Raises KeysError, OSError."""
     content = file.read_bytes()
     if b"PRIVATE KEY" in content:
         raise KeysError(

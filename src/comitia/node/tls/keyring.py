@@ -8,11 +8,14 @@
 Keys are Ed25519 (RFC 8032).  A certificate is signed by its own key and trusted because it is in
 `members.pem`, without any other authority.  Connections are TLS 1.3 with a certificate on both
 sides, so the other end is certainly the node with that number.
+
+Once the cluster has a record (`comitia.protocols.pbft.record`), that overrules `members.pem`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hmac
 import os
 import ssl
 import stat
@@ -20,7 +23,7 @@ import tempfile
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from comitia.errors import Error
 from comitia.extras import pip_install
@@ -108,6 +111,19 @@ class PeerCredentials(Protocol):
         """Return the public signing keys of these nodes; empty if nodes do not sign messages."""
 
 
+class RecordedKeys(NamedTuple):
+    """The keys according to the record of a cluster."""
+
+    certificates: Mapping[NodeId, bytes]
+    joining: Mapping[NodeId, bytes]
+    """Those of new replicas that this replica's owner has approved, so that they can catch up."""
+    revoked: Collection[bytes]
+    """Public keys."""
+
+    def unrevoked(self, certificates: Mapping[NodeId, bytes]) -> dict[NodeId, bytes]:
+        return {id: der for id, der in certificates.items() if public_in(der) not in self.revoked}
+
+
 class Keyring:
     """A node's own key, and the certificates of all nodes and clients."""
 
@@ -122,7 +138,8 @@ class Keyring:
         """The path of the file with this node's private key."""
         self._members_path = directory / MEMBERS
         self.on_change: list[Callable[[Collection[NodeId]], None]] = []
-        """Called when certificates were added or replaced, with the ids of the replaced ones."""
+        """Called when certificates have changed, with the ids of replaced and removed ones."""
+        self._recorded: RecordedKeys | None = None
         self.seed = _read_seed(self.own)
         _signing_key(self.seed)  # fails now if PyNaCl is missing, and not at the first message
         self._stamp = _file_stamp(self._members_path)
@@ -154,6 +171,11 @@ class Keyring:
 
         A password cannot show the owner's consent, since commands send it to Byzantine replicas.
         """
+        if self._recorded is not None:
+            raise KeysError(
+                "the record names the replicas: each owner approves a change at its own replica, "
+                "with `comitia record approve`"
+            )
         try:
             names = (self._directory / VOTERS).read_text().replace(",", " ").split()
         except FileNotFoundError:
@@ -167,15 +189,38 @@ class Keyring:
 
         Call `on_change` if this changes the keyring.
         """
-        new = {id: der for id, der in certificates.items() if self.certificates.get(id) != der}
-        if not new:
+        before, trusted = self.certificates, {**self.certificates, **certificates}
+        if (recorded := self._recorded) is not None:
+            # A replica that lags may have to learn the newer record from replicas that it lacks.
+            trusted = {id: der for id, der in recorded.unrevoked(certificates).items() if id > 0}
+            trusted |= {**recorded.joining, **recorded.certificates, self.id: before[self.id]}
+        if trusted == before:
             return
-        replaced = [id for id in new if id in self.certificates]
-        self.certificates = {**self.certificates, **new}
-        self._ids = {certificate: id for id, certificate in self.certificates.items()}
-        log.info("keys learnt", of=", ".join(map(name_of, sorted(new))))
+        self.certificates = trusted
+        self._ids = {certificate: id for id, certificate in trusted.items()}
+        if new := [id for id, der in trusted.items() if before.get(id) != der]:
+            log.info("keys learnt", of=", ".join(map(name_of, sorted(new))))
+        if removed := before.keys() - trusted.keys():
+            log.info("keys removed", of=", ".join(map(name_of, sorted(removed))))
         for listener in self.on_change:
-            listener(replaced)
+            listener([id for id, der in before.items() if trusted.get(id) != der])
+
+    def follow_record(self, recorded: RecordedKeys) -> None:
+        """From now on trust the `recorded` certificates, no other client, and no revoked key.
+
+        `members.pem` follows, for the owner's commands and clients, and for a restored cluster.
+        """
+        self._recorded, stored = recorded, self.certificates
+        try:
+            stored = certificates_in(self._members_path)
+            # Keys that still await their approval stay.
+            wanted = {self.id: self.certificates[self.id], **recorded.certificates}
+            wanted |= recorded.unrevoked(stored)
+            if wanted != stored:
+                write_atomically(self._members_path, public_text(wanted), 0o644, name_of(self.id))
+        except (KeysError, OSError) as error:
+            log.warning("members.pem does not follow the record", reason=str(error))
+        self.learn(stored)
 
     def renew(self) -> None:
         """Reload `members.pem`, the file with all trusted certificates, if it has changed
@@ -353,6 +398,16 @@ def _signing_key(seed: bytes) -> SigningKey:
     return SigningKey(seed)
 
 
+def sign(seed: bytes, statement: bytes) -> bytes:
+    """Return the signature of `statement` by the private key `seed`."""
+    return bytes(_signing_key(seed).sign(statement).signature)
+
+
+def is_signed(seed: bytes, statement: bytes, signature: bytes) -> bool:
+    """Return whether `signature` was made with `seed`, which gives a statement only one."""
+    return hmac.compare_digest(sign(seed, statement), signature)
+
+
 def _certificate(name: str, seed: bytes) -> bytes:
     """Return a self-signed X.509 certificate (RFC 5280) with the subject `name`.
 
@@ -414,9 +469,12 @@ def _pem(label: str, der: bytes) -> str:
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n"
 
 
-def write_atomically(path: Path, text: str, mode: int) -> None:
-    """Write a file atomically and durably; its permissions never exceed `mode`."""
-    temporary = path.with_name(f".{path.name}.making")
+def write_atomically(path: Path, text: str, mode: int, writer: str = "") -> None:
+    """Write a file atomically and durably; its permissions never exceed `mode`.
+
+    Processes that may write it at the same time each give their name as `writer`.
+    """
+    temporary = path.with_name(f".{path.name}.making{writer}")
     temporary.unlink(missing_ok=True)
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
         file.write(text)

@@ -732,7 +732,8 @@ def unknown_client_advice(client: NodeId, peer: NodeId) -> str:
     """
     return (
         f"n{peer} hangs up on {name_of(client)} without a word, so its members.pem seems to lack "
-        "this key: copy members.pem to every machine, unless the replica has just crashed"
+        "this key: copy members.pem to every machine, unless the replica has just crashed; with a "
+        "record, the key was revoked or never approved: see `comitia record show`"
     )
 
 

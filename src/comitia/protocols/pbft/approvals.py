@@ -9,7 +9,8 @@ is the last one there.  Batches are voted on within one configuration, so all co
 a request against the same keys, whichever view orders it.
 
 A ballot counts only in the configuration that it names.  After a change each replica submits its
-remaining approvals again, once it holds the proof of that change (`configuration_proofs.py`).
+remaining approvals again, once it holds the proof of that change (`configuration_proofs.py`).  It
+does so too when a replica that is to join has caught up; until then, that approval does not count.
 
 A cluster begins without a record.  Its owners *adopt* one with wishes that name no members, which
 older versions count but never complete.  So both versions keep equal states until the adoption,
@@ -22,7 +23,7 @@ from __future__ import annotations
 
 import msgspec
 
-from comitia.kernel import NodeId, Out, fired, replace
+from comitia.kernel import Out, fired, replace
 from comitia.protocols.pbft.membership import CHANGE_TIMEOUT_MS, decode_wish, encode_wish
 from comitia.protocols.pbft.messages import (
     Batch,
@@ -118,7 +119,7 @@ class Approvals(Section):
         record = record.with_ballot(replica, replace(ballot, changes=changes))
         current = [each for _, each in record.ballots if each.epoch == epoch]
         for change in changes:
-            if sum(change in each.changes for each in current) >= self.quorum:
+            if sum(each.counts_for(change) for each in current) >= self.quorum:
                 return record, change
         return record, None
 
@@ -144,12 +145,11 @@ class Approvals(Section):
             outcome = self.outcome_of(request)
             if outcome is not None:
                 self.end_approval(request, outcome, out)
-            elif self.may_cast and (request.withdraws or not self.unready(request.change)):
+            elif self.may_cast:
                 self.submit_approvals(self.wanted(request))
         elif record is not None and record.ballots:
             own = record.ballot_of(self.id)
-            is_outdated = own.changes and own.epoch != self.configuration.epoch
-            if is_outdated and self.may_cast and not self.is_casting:
+            if own.changes and self.is_outdated(own) and self.may_cast and not self.is_casting:
                 self.submit_approvals(self.next_ballot(record, own.changes))
 
     @property
@@ -165,12 +165,15 @@ class Approvals(Section):
         takes_part = self.id in self.members and not self.forgotten
         return takes_part and self.is_proved and not self.is_full
 
-    def unready(self, change: Change) -> tuple[NodeId, ...]:
-        """Return the replicas that `change` adds, and that have not caught up."""
-        return self.lagging_newcomers(tuple(each.id for each in change.add if each.id > 0))
+    def is_outdated(self, own: Ballot) -> bool:
+        has_arrival = self.lagging_newcomers(own.awaited) != own.awaited
+        return has_arrival or own.epoch != self.configuration.epoch
 
     def next_ballot(self, record: ClusterRecord, changes: tuple[Change, ...]) -> Ballot:
-        return Ballot(self.configuration.epoch, record.ballot_of(self.id).number + 1, changes)
+        added = {each.id for change in changes for each in change.add if each.id > 0}
+        awaited = self.lagging_newcomers(tuple(sorted(added)))
+        number = record.ballot_of(self.id).number + 1
+        return Ballot(self.configuration.epoch, number, changes, awaited)
 
     def wanted(self, request: Approve) -> Ballot | Wish:
         """Return what this replica has to submit for `request`."""
@@ -228,16 +231,8 @@ class Approvals(Section):
     @fired("approval")
     def on_approval_timer(self, out: Out) -> None:
         """Refuse the owner's request if this replica could not even submit it in time."""
-        request = self.approval
-        if request is None:
-            return
-        names = ", ".join(f"n{id}" for id in self.unready(request.change))
-        if self.cast is not None and (self.is_casting or not names):
-            out.set_timer("approval", after=(CHANGE_TIMEOUT_MS, CHANGE_TIMEOUT_MS))
-        elif names:
-            self.end_approval(request, f"{names} did not catch up; is it running?", out)
-        else:
-            self.end_approval(request, "the change before is not over; try again", out)
+        if self.approval is not None and self.cast is None:
+            self.end_approval(self.approval, "the change before is not over; try again", out)
 
 
 def _with_record(executed: Executed, record: ClusterRecord) -> Executed:

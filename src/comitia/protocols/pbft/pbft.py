@@ -17,6 +17,7 @@ from comitia.protocols.pbft.membership import Membership
 from comitia.protocols.pbft.messages import (
     UNSIGNED,
     CatchUp,
+    ClientRequest,
     Dispute,
     Lineage,
     ReadOnly,
@@ -92,6 +93,8 @@ class PbftReplica(
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
         if isinstance(message, UNSIGNED) and not self.by_macs:
             return
+        if src < 0 and not isinstance(message, ClientRequest):
+            return  # a STATUS would let a client, even a revoked one, read the log
         if self.id in self.members or isinstance(message, self.for_all):
             super().on_message(src, message, out)
 

@@ -69,6 +69,12 @@ class Ballot(Record):
     number: int = 0
     """One more than that of the previous ballot, so that a delayed ballot undoes no later one."""
     changes: tuple[Change, ...] = ()
+    awaited: tuple[NodeId, ...] = ()
+    """Replicas that these proposals add, and that have not caught up yet."""
+
+    def counts_for(self, change: Change) -> bool:
+        """Does this ballot approve `change`, and await none of its replicas?"""
+        return change in self.changes and all(each.id not in self.awaited for each in change.add)
 
 
 class Approve(Request):

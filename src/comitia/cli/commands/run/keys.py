@@ -52,7 +52,8 @@ def renew(directory: Path, names: tuple[str, ...]) -> None:
     """Replace keys that may have been stolen.
 
     Afterwards, copy members.pem to every machine, start the member with its new key and an empty
-    data directory, and make the others accept that key with `comitia members recover NODE`.
+    data directory, and make the others accept that key with `comitia members recover NODE`.  In a
+    cluster with a record, the owners approve the new key with `comitia record approve` instead.
     """
     from comitia.node.tls.keyring import MEMBERS, KeysError, generate, name_of, number_of
 
@@ -66,7 +67,10 @@ def renew(directory: Path, names: tuple[str, ...]) -> None:
         click.echo(f"{directory / name_of(id)}.pem  private: for its machine alone")
     click.echo(f"{directory / MEMBERS}  public: the same on every machine")
     if clients := ", ".join(name_of(id) for id in made if id < 0):
-        click.echo(f"replicas that run keep the old key of {clients}: restart one after the other")
+        click.echo(
+            f"replicas keep the old key of {clients} until their owners approve the new one with "
+            "`comitia record approve`; without a record, restart one after the other"
+        )
 
 
 @command.command(epilog="Example: comitia keys export keys > bank.pem")

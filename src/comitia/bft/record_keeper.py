@@ -1,0 +1,93 @@
+"""Connects a replica's record (`comitia.protocols.pbft.record`) with its owner and its links.
+
+The protocol decides whose requests are valid.  Reads and connections are the host's matter, so the
+host takes the certificates from the record too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from comitia.bft.record_report import Decision, RecordReport, report_of
+from comitia.kernel import NodeId, Request
+from comitia.machines.state_machine import StateMachine
+from comitia.node.application_interface import HostAPI
+from comitia.node.clocks import wall_ms
+from comitia.node.features import Agreement
+from comitia.node.tls.keyring import RecordedKeys, is_self_signed, public_in
+from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.record import Approve, Participant, label
+from comitia.system.addresses import Address
+
+RECORD_LEVEL = 5
+"""The feature level from which all replicas know records."""
+
+
+class RecordKeeper(Agreement):
+    """Checks the decisions of one replica's owner, and makes the host follow the record."""
+
+    def __init__(self, host: HostAPI, node: PbftReplica, machine: StateMachine) -> None:
+        self._host, self._node, self._machine = host, node, machine
+        self._followed: tuple[int, int, bool] | None = None
+
+    def report(self) -> RecordReport:
+        return report_of(self._node)
+
+    def request_for(self, decision: bytes) -> Callable[[int], Request]:
+        wanted = msgspec.msgpack.decode(decision, type=Decision)
+        change, record = wanted.change, self._node.record
+        if not wanted.withdraws:
+            if record is None and self._machine.level < RECORD_LEVEL:
+                raise ValueError(
+                    f"a record needs feature level {RECORD_LEVEL}: upgrade and start all replicas"
+                )
+            for each in change.add:
+                _check_certificate(each)
+                if record and each.id > 0 and each.id not in record.replicas and not each.address:
+                    name = label(each.id)
+                    raise ValueError(f"{name} needs an address: --address {name}=HOST:PORT")
+        return lambda token: Approve(token, change, wanted.withdraws)
+
+    def admits(self, client: NodeId) -> bool:
+        """Return whether `client` may be answered now.  This ends connections with old keys."""
+        self.follow()
+        return self._node.is_client(client)
+
+    def follow(self) -> None:
+        """Pass the record to the host, if it has changed."""
+        node, record = self._node, self._node.record
+        if record is None:
+            return
+        own = record.ballot_of(node.id)
+        if self._followed == (state := (record.slot, own.number, node.is_proved)):
+            return
+        self._followed = state
+        revoked = set(record.revoked)
+        if not node.is_proved and (previous := node.previous_configuration) is not None:
+            # The replicas that have just left may have to sign the proof of that.
+            revoked -= {key for id, key in previous.keys if id in previous.members}
+        approved = (each for change in own.changes for each in change.add if each.id > 0)
+        joining = [each for each in approved if each.id not in record.replicas]
+        keys = RecordedKeys(
+            {each.id: each.certificate for each in record.participants},
+            {each.id: each.certificate for each in joining},
+            revoked,
+        )
+        placed = (each for each in (*joining, *record.participants) if each.id > 0 and each.address)
+        addresses = {each.id: Address.parse(each.address) for each in placed}
+        self._host.peers.follow_record(keys, addresses, wall_ms())
+
+
+def _check_certificate(participant: Participant) -> None:
+    """Raise ValueError unless all replicas can use the certificate and address of `participant`."""
+    id, certificate = participant.id, participant.certificate
+    if participant.address:
+        Address.parse(participant.address)
+    try:
+        is_genuine = public_in(certificate) == participant.key and is_self_signed(id, certificate)
+    except ValueError:
+        is_genuine = False
+    if not is_genuine:
+        raise ValueError(f"the certificate of {label(id)} is damaged or forged")

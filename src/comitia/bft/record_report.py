@@ -1,0 +1,135 @@
+"""The record and the open proposals, as a replica reports them and as owners read them."""
+
+from __future__ import annotations
+
+import msgspec
+
+from comitia.kernel import NodeId, Record, replace
+from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.messages import Wish, digest
+from comitia.protocols.pbft.record import NAME_BYTES, Change, ClusterRecord, Participant, label
+
+
+class OpenProposal(Record, array_like=False):
+    """A proposal that some owners have approved, and that has not taken effect."""
+
+    name: str
+    change: Change | None
+    """None before the adoption of a record, when the log's state has only digests."""
+    approvers: tuple[NodeId, ...]
+    awaited: tuple[NodeId, ...] = ()
+    """The joining replicas that have to catch up before all these approvals count."""
+
+
+class RecordReport(Record, array_like=False):
+    """The state of the owners' agreement; equal on correct replicas at one slot."""
+
+    epoch: int
+    replicas: tuple[NodeId, ...]
+    needed: int
+    """The number of approvals with which a proposal takes effect."""
+    record: ClusterRecord | None
+    """Without the ballots; None until the owners have adopted a record."""
+    proposals: tuple[OpenProposal, ...]
+
+
+class Decision(Record):
+    """An owner's approval of `change`, or the withdrawal of that approval."""
+
+    change: Change
+    withdraws: bool = False
+
+
+def report_of(node: PbftReplica) -> RecordReport:
+    """Return the record and the open proposals after the batches that `node` has executed."""
+    record, epoch = node.record, node.configuration.epoch
+    approvers: dict[tuple[str, Change | None], tuple[NodeId, ...]] = {}
+    approved: list[tuple[NodeId, str, Change | None]]
+    if record is None:
+        withdrawn = digest(Wish(epoch))
+        approved = [
+            (id, wish[:NAME_BYTES].hex(), None)
+            for id, wish in node.configuration.wishes
+            if wish != withdrawn
+        ]
+    else:
+        approved = [(id, each.name, each) for id, own in record.ballots for each in own.changes]
+        record = replace(record, ballots=())
+    for id, name, change in approved:
+        approvers[name, change] = (*approvers.get((name, change), ()), id)
+    proposals = tuple(
+        OpenProposal(name, change, ids, _awaited(node.record, change))
+        for (name, change), ids in approvers.items()
+    )
+    return RecordReport(epoch, node.members, node.quorum, record, proposals)
+
+
+def _awaited(record: ClusterRecord | None, change: Change | None) -> tuple[NodeId, ...]:
+    if record is None or change is None:
+        return ()
+    ballots = [each for _, each in record.ballots if change in each.changes]
+    return tuple(each.id for each in change.add if any(each.id in b.awaited for b in ballots))
+
+
+def as_json(report: RecordReport) -> str:
+    """Return `report` for programs, with names and keys as `describe` prints them."""
+
+    def entry(each: Participant) -> dict[str, str]:
+        return {"name": label(each.id), "key": each.key.hex(), "address": each.address}
+
+    def content(change: Change) -> dict[str, object]:
+        return {
+            "add": [*map(entry, change.add)],
+            "remove": [*map(label, change.remove)],
+            "code": change.code,
+            "dismiss": [*map(label, change.dismiss)],
+        }
+
+    record = report.record and {
+        "slot": report.record.slot,
+        "code": report.record.code,
+        "keys": {label(each.id): each.key.hex() for each in report.record.participants},
+    }
+    proposals = [
+        {
+            "name": each.name,
+            "approvers": [*map(label, each.approvers)],
+            "awaited": [*map(label, each.awaited)],
+        }
+        | (content(each.change) if each.change else {})
+        for each in report.proposals
+    ]
+    fields = {"record": record, "needed": report.needed, "proposals": proposals}
+    return msgspec.json.encode(fields).decode()
+
+
+def describe(report: RecordReport) -> list[str]:
+    """Return `report` as lines for people."""
+    record = report.record
+    if record is None:
+        lines = ["no record: each replica takes the clients' keys from its own members.pem"]
+    else:
+        in_order = sorted(record.participants, key=lambda each: (each.id < 0, abs(each.id)))
+        lines = [f"record since slot {record.slot}"]
+        lines += (f"  {label(each.id):4} {each.key.hex()}" for each in in_order)
+        lines += [f"  code {record.code}"] if record.code else []
+    for each in report.proposals:
+        names = " ".join(map(label, each.approvers))
+        lines.append(f"proposal {each.name}: approved by {names}; it needs {report.needed}")
+        lines += (f"  {line}" for line in _effects(each.change, record))
+        lines += (f"  waiting for {label(id)} to start and catch up" for id in each.awaited)
+    return lines if report.proposals else [*lines, "no open proposals"]
+
+
+def _effects(change: Change | None, record: ClusterRecord | None) -> list[str]:
+    if change is None or record is None:
+        return ["adopt a record, or change the members; equal members.pem files give equal names"]
+    present = {each.id for each in record.participants}
+    lines = [
+        f"{'renew' if each.id in present else 'add'} {label(each.id)} {each.key.hex()}"
+        + (f" at {each.address}" if each.address else "")
+        for each in change.add
+    ]
+    lines += (f"remove {label(id)}" for id in change.remove)
+    lines += [f"run code {change.code}"] if change.code else []
+    return lines + [f"dismiss the evidence against {label(id)}" for id in change.dismiss]
