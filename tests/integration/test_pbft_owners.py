@@ -217,7 +217,7 @@ def test_a_renewed_key_takes_the_place_of_the_old_one_also_after_restarts(organi
     assert not is_served(thief.accounts, 2)
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_every_command_of_operators_works_with_the_files_of_the_recipes(organisations, tmp_path):
     orgs = organisations
     at = "--node", orgs.http[1], "--keys", orgs.keys(1)

@@ -10,6 +10,8 @@ from test_rolling_upgrade import program_of
 from timeouts import wait
 
 from comitia.clients.admin import call
+from comitia.ops.byzantine.record import adopt, read_record
+from comitia.ops.errors import OperationError
 from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
 from comitia.system.ports import free_ports
 
@@ -37,6 +39,9 @@ def test_conditional_writes_wait_for_the_last_replica_and_no_older_one_replays_t
             len({call("GET", cluster.http(id), "/digest")[1]["digest"] for id in cluster.ids}) == 1
         )
 
+    def has_stable_checkpoint(id: int) -> bool:
+        return dict(call("GET", cluster.http(id), "/status")[1]["facts"])["stable"] != "0"
+
     cluster.start_all()
     try:
         gateway.start()
@@ -45,12 +50,20 @@ def test_conditional_writes_wait_for_the_last_replica_and_no_older_one_replays_t
         client.set("lock", "mine")
         assert not releases()
         wait(equal, "equal digests of replicas of two versions")
+        with pytest.raises(OperationError, match="feature level 5"):
+            adopt(cluster.http(1), tmp_path / "keys")
+        for number in range(40):  # a checkpoint, whose digest both versions must compute alike
+            client.set("count", number)
+        wait(lambda: all(map(has_stable_checkpoint, cluster.ids)), "a stable checkpoint")
 
         cluster.kill(4)
         del cluster.programs[4]
         cluster.start(4)
         wait(releases, "the higher level")
         wait(equal, "equal digests")
+        for id in (1, 2, 3):
+            adopt(cluster.http(id), tmp_path / "keys")
+        wait(lambda: read_record(cluster.http(4)).record, "the record")
         client.set("later", "so that n4 has stored that the release is committed")
         wait(equal, "equal digests")
 
