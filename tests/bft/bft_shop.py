@@ -146,7 +146,7 @@ class Warehouse:
 
     @comitia.command
     def label(self, letters: str) -> None:
-        self.labels += set(letters)
+        self.labels.append(f"{letters} {os.getpid()}")
 
 
 class NextShop(Shop):

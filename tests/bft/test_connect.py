@@ -119,7 +119,7 @@ def test_a_replica_refuses_peers_and_data_with_other_fields_or_another_python(tm
     assert "n2 has object.python = 3.99" in settings.conflict(2, {"object.python": "3.99"})
     assert "n1 has item,size,parts" in settings.conflict(2, older)
     (tmp_path / datadir.OPTIONS).write_text(json.dumps(older))
-    with pytest.raises(ConfigError, match=r"Order.*Take a backup"):
+    with pytest.raises(ConfigError, match=r"Order.*with the old code"):
         start()
 
 
@@ -196,7 +196,7 @@ def test_status_names_a_method_that_no_audit_of_a_call_has_caught(tmp_path, monk
     with running(tmp_path, **settings) as cluster:
         with connect(Warehouse, cluster.client_file) as warehouse:
             warehouse.put(1)
-            warehouse.label("the order of a set")
+            warehouse.label("the id of a process")
             assert warehouse.put(1) == 2
         words = ["status", "--node", cluster.http(1), "--keys", str(tmp_path / "keys")]
 

@@ -159,6 +159,15 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         """Return the fault of the user's state machine that makes replicas differ, if known."""
         return ""
 
+    @property
+    def executes(self) -> bool:
+        """Whether the state follows the log.  If not, this replica only helps to order requests."""
+        return True
+
+    def objection_to_code(self, name: str) -> str:
+        """Return why this replica's owner must not approve the code `name`, or ""."""
+        return "these replicas run no object"
+
     # Events of the Redis databases, for programs that embed a replica.
 
     @property
@@ -274,7 +283,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             self._reads.stale or self.intake.commands or getattr(self.machine, "is_heard", False)
         )
         follows = self.member and slot == self.host.applied + len(self._tentative) + 1
-        if batch is not None and batch.origin < 0 and follows and not watched:
+        if batch is not None and batch.origin < 0 and follows and not watched and self.executes:
             self._execute_entry(slot, value, batch)
             at = timestamp(batch.incarnation, batch.sequence)
             self._tentative[slot] = TentativeBatch(value, batch.origin, at, vote)
@@ -321,9 +330,9 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
 
     def requests(self) -> list[Request]:
         requests = super().requests()
-        if self._voter is not None:
+        if self._voter is not None and self.executes:
             requests += self._voter.proposals()
-        if self._certifier is not None:
+        if self._certifier is not None and self.executes:
             requests += self._certifier.proposals()
         requests += self._disputes
         self._disputes.clear()
@@ -421,6 +430,8 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         vote: bytes = b"",
         attests: bool = False,
     ) -> None:
+        if not self.executes and timestamp != MEMBERSHIP_QUERY:
+            return
         now_ms = wall_ms()
         result = digest(packed)
         reply = ReplicaReply(

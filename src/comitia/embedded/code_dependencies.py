@@ -79,6 +79,11 @@ def dependencies(kind: type, function: Callable[..., Any], version: int) -> Depe
     return Dependencies(_hashed(own, *found), names)
 
 
+def is_library_file(file: str) -> bool:
+    """Return whether the module in `file` is built in, of the standard library, or installed."""
+    return not file or file.startswith(_STANDARD_LIBRARY) or bool(_INSTALLED.search(file))
+
+
 def _hashed(*parts: object) -> str:
     return blake2b(ascii(parts).encode(), digest_size=6).hexdigest()
 
@@ -129,8 +134,7 @@ class _Search:
         if package == "comitia":
             return module_name == self._kind.__module__
         file = getattr(sys.modules.get(str(module_name)), "__file__", None) or ""
-        is_library = not file or file.startswith(_STANDARD_LIBRARY) or _INSTALLED.search(file)
-        return package == self._package or not is_library
+        return package == self._package or not is_library_file(file)
 
     def _is_written(self, value: Any) -> bool:
         """Return whether `value` is a function of the program, and not one that a library made."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from pkgutil import resolve_name
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from comitia import protocols
 from comitia.frontends.redis.frontend import RedisFrontend, redis_listener
@@ -25,6 +25,9 @@ from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
 from comitia.system.rocksdb.disk import RocksDisk
 from comitia.system.settings import SettingGroup
+
+if TYPE_CHECKING:
+    from comitia.bft.objects.code import KeptCode
 
 Reads = Literal["lease", "index", "stale"]
 REGISTERS = ("abd", "caspaxos")
@@ -121,14 +124,15 @@ def server_factory(
     make_object: Callable[[], Any] | None = None,
     opaque_object: bool = False,
     served: Collection[str] = FRONTENDS,
+    kept_code: KeptCode | None = None,
 ) -> tuple[Protocol, Callable[[], Server]]:
     """Return `protocol`, adapted for serving clients, and a function that makes its server.
 
     A command that the cluster does not answer within `timeout_ms` times out.  Raises LookupError if
     the protocol cannot serve clients.
 
-    PBFT's replicas also run the object that `make_object` returns.  With `opaque_object`, a tool
-    that lacks the class can load their snapshots.
+    PBFT's replicas also run the object that `make_object` returns, and copy its source to
+    `kept_code`.  With `opaque_object`, a tool that lacks the class can load their snapshots.
 
     `served` names the front ends that may get a socket; the others import no listener.
     """
@@ -161,7 +165,7 @@ def server_factory(
         def service() -> ReplicaService:
             if make_object is not None:
                 return ObjectService(
-                    SimpleRedis(LEVEL, timed=False), make_object, reads, timeout_ms
+                    SimpleRedis(LEVEL, timed=False), make_object, reads, timeout_ms, kept_code
                 )
             chosen = with_opaque_object(machine()) if opaque_object else machine()
             return ReplicaService(chosen, reads, timeout_ms)

@@ -111,6 +111,13 @@ class Application:
         """The services whose commands this node cannot execute now, each with the reason."""
         return {}
 
+    def before_start(self, node: Node) -> None:
+        """Called with the new node, before it has loaded its state or taken a step."""
+
+    def status_facts(self) -> Mapping[str, str]:
+        """Return facts for the node's status, besides those of its protocol."""
+        return {}
+
     def awaits_clients(self, heard: bool) -> bool:
         """Return whether clients are likely to send more requests in a moment.
 

@@ -90,6 +90,13 @@ class Peers:
         peers = {} if self._links.settings is None else self._links.settings.peers
         return [id for id in self._members if peers.get(id, {}).get(library) == NOT_INSTALLED]
 
+    def has_same(self, peer: NodeId, setting: str) -> bool:
+        """Return whether `peer` has reported this member's value of `setting`."""
+        settings = self._links.settings
+        if settings is None:
+            return False
+        return settings.peers.get(peer, {}).get(setting) == settings.values().get(setting)
+
     def unavailable_at(self, peer: NodeId) -> tuple[str, ...]:
         """Return the services that `peer` cannot serve, according to its latest report."""
         report = self.reports.get(peer)

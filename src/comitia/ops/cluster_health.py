@@ -18,6 +18,7 @@ from comitia.ops.byzantine.agreed_status import (
     ReplicaStatuses,
     replica_statuses,
 )
+from comitia.ops.byzantine.code_status import code_notes, missing_code
 from comitia.ops.byzantine.tolerance import tolerance_of
 from comitia.ops.quorum_report import missing_zones
 from comitia.ops.recovery_advice import RecoveryAdvice
@@ -177,11 +178,12 @@ def _assess_replicas(replicas: ReplicaStatuses, failed: Mapping[int, str]) -> Cl
     for id in replicas:
         if troubles.get(id) == no_answer_message(id):
             troubles[id] = f"n{id} runs, but the other replicas do not reach it"
-    troubles |= faulty
+    troubles = missing_code(replicas) | troubles | faulty
     tolerance = tolerance_of(agreed, len(members), len(troubles), len(faulty))
     served = _replica_services(replicas)
     notes = [
         *diagnoses(replicas),
+        *code_notes(replicas),
         *_trust_warnings(replicas, faulty),
         *_alarms(served),
         *(_line(id, reason) for id, reason in sorted(troubles.items())),

@@ -233,6 +233,7 @@ def _build_host(
         node = protocol.make(config.node, tuple(config.initial_members()), **node_options)
     except (TypeError, ValueError) as error:
         raise _unusable_options(config, error) from error
+    application.before_start(node)
     settings = MemberSettings(
         config, protocol, node, application.compared_settings, application.equal_settings
     )

@@ -321,7 +321,7 @@ R = PbftReplica
         ),
         (
             R,
-            edited("formats are ignored", R.attest, "self.options.state_format", "0"),
+            edited("formats are ignored", R.attest, "self.result_format", "0"),
             test_other_bytes_of_another_format_are_no_false_state,
         ),
         (

@@ -27,7 +27,7 @@ class ClientCodec:
     def __init__(self, kind: type) -> None:
         classes = KnownClasses(kind)
         self._arguments = ValueCodec(classes.arguments, for_arguments=True)
-        self._replies = ValueCodec(classes.all, for_arguments=False)
+        self._replies = ValueCodec(classes.all, for_arguments=False, fills_defaults=True)
 
     def pack(self, value: Any) -> bytes:
         """Encode arguments.  Raises SerializationError."""

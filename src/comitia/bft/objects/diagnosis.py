@@ -1,23 +1,24 @@
 """Finds out whether replicas differ because their class is not deterministic, and in which method.
 
-When signed results conflict, each replica replays its latest calls in two new processes with
-different hash seeds, and searches for the first call after which these differ.  It uses only its
-own records, so a liar cannot make a deterministic class look guilty.
+When signed results conflict, each replica replays its latest calls in two new processes, of which
+one restarts from snapshots, and searches for the first call after which these differ.  It uses only
+its own records, so a liar cannot make a deterministic class look guilty.
 """
 
 from __future__ import annotations
 
 import math
+import os
 import threading
-from collections.abc import Callable
 from contextlib import closing
-from typing import Any
 
 import msgspec
 
 from comitia.bft.objects.calls import DETERMINISM_ADVICE
+from comitia.bft.objects.environment import COMMON_SEED, SEED_VARIABLE
 from comitia.bft.objects.history import Call, Step
 from comitia.bft.objects.machine import BftObjectMachine, log
+from comitia.bft.objects.program import Source
 from comitia.bft.objects.replay import Replay
 from comitia.embedded.replay_process import ReplayProcess
 from comitia.kernel import Slot
@@ -33,9 +34,8 @@ POLL_MS, REST_MS = 500, 60_000
 class Diagnosis:
     """Starts a search in a thread when a replica sees a new conflict."""
 
-    def __init__(self, make: Callable[[], Any], machine: BftObjectMachine) -> None:
-        named = make if hasattr(make, "__qualname__") else machine.kind
-        self._target, self._machine = f"{named.__module__}:{named.__qualname__}", machine
+    def __init__(self, machine: BftObjectMachine) -> None:
+        self._machine = machine
         self._examined_slot = 0
         self._next_poll_ms = 0.0
         self.finding = ""
@@ -49,11 +49,12 @@ class Diagnosis:
         slot = _latest_conflict(replica)
         if slot > self._examined_slot and (steps := self._machine.history.steps()):
             self._examined_slot, self._next_poll_ms = slot, math.inf
-            threading.Thread(target=self._search, args=(steps,), daemon=True).start()
+            source = self._machine.code.program.source
+            threading.Thread(target=self._search, args=(source, steps), daemon=True).start()
 
-    def _search(self, steps: list[Step]) -> None:
+    def _search(self, source: Source, steps: list[Step]) -> None:
         try:
-            call = first_differing_call(self._target, steps)
+            call = first_differing_call(source, steps)
         except (OSError, msgspec.MsgspecError) as error:
             log.warning("replicas differ, and the replay of their calls failed", error=str(error))
         else:
@@ -78,14 +79,14 @@ def _latest_conflict(replica: PbftReplica) -> Slot:
     return max((slot for slot in slots if slot <= replica.executed.slot), default=0)
 
 
-def first_differing_call(target: str, steps: list[Step]) -> Call | None:
+def first_differing_call(source: Source, steps: list[Step]) -> Call | None:
     """Return the first call that has different outcomes in two processes.  Raises OSError."""
     equal, suspect = 0, len(steps) - 1
     while True:
         stride = math.ceil((suspect - equal) / CHECKS)
         checks = [*range(equal, suspect, stride), suspect]
-        first = _run(Replay(target, steps[: suspect + 1], checks, reloads=False), hash_seed=1)
-        second = _run(Replay(target, steps[: suspect + 1], checks, reloads=True), hash_seed=2)
+        first = _run(Replay(source, steps[: suspect + 1], checks, reloads=False))
+        second = _run(Replay(source, steps[: suspect + 1], checks, reloads=True))
         if first == second or first[0] != second[0]:  # the latter: it differs only by chance
             return None
         place = next(index for index, each in enumerate(first) if each != second[index])
@@ -95,6 +96,8 @@ def first_differing_call(target: str, steps: list[Step]) -> Call | None:
             return step if isinstance(step, Call) else None
 
 
-def _run(replay: Replay, hash_seed: int) -> list[bytes]:
+def _run(replay: Replay) -> list[bytes]:
+    seed = os.environ.get(SEED_VARIABLE, "")
+    hash_seed = int(seed if seed.isdigit() else COMMON_SEED)
     with closing(ReplayProcess(Replay.__module__, hash_seed)) as process:
         return list(process.replay(replay))

@@ -17,16 +17,22 @@ _SAME_TEXTS = Equal(
 )
 _SAME_FIELDS = Equal(
     "A replica would refuse arguments that were accepted, also when it replays its log.",
-    "Take a backup with the old code, and restore it into a new cluster with the new code.",
+    "Run this version of Comitia with the old code at all replicas, until each has logged 'new "
+    "code is in force'; then start them with the new code.",
     stored=True,
 )
 
 
-def equal_settings(kind: type) -> dict[str, tuple[str, Equal]]:
-    """Return values and their rules, by name.  Replicas compare the names that both know."""
+def equal_settings(kind: type, with_fields: bool = True) -> dict[str, tuple[str, Equal]]:
+    """Return values and their rules, by name.  Replicas compare the names that both know.
+
+    The fields matter only until the cluster has agreed on its code.
+    """
     settings = {"object": (kind.__name__, _SAME_TEXTS)}
     if seams.simulator is None:  # one seed sends the same bytes with every installation
         settings["object.python"] = "{}.{}".format(*sys.version_info), _SAME_TEXTS
+    if not with_fields:
+        return settings
     record: Any
     for name, record in sorted(KnownClasses(kind).arguments.items()):
         names = record.__members__ if issubclass(record, enum.Enum) else fields(record)

@@ -2,7 +2,8 @@
 
 It differs from `comitia.embedded.machine` wherever that one trusts a single member or client:
 
-- The initial object and each new version of the class need the votes of replicas.
+- The initial object and each new version of the code need the votes of replicas.  The object
+  then moves to the new code at one slot, by way of its bytes (ADR 17).
 - A call that this replica cannot execute gets an error, and never stops the replica.
 - Queries are ordered like commands.  Otherwise a client could send a query that changes the
   object, such as the lookup in a `defaultdict`, to some replicas only.
@@ -22,34 +23,45 @@ from itertools import chain
 from typing import Any
 
 import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from comitia.bft.messages import LEVEL, digest
-from comitia.bft.objects.calls import DETERMINISM_ADVICE, REFUSED, TRY_AGAIN, UNDONE, VERSION
-from comitia.bft.objects.classes import KnownClasses
+from comitia.bft.objects.calls import (
+    DETERMINISM_ADVICE,
+    RAISED,
+    REFUSED,
+    TRY_AGAIN,
+    UNDONE,
+    VERSION,
+)
+from comitia.bft.objects.code import Code, CodeStore, UnfitCode
 from comitia.bft.objects.history import CallHistory
 from comitia.bft.objects.methods import Method, methods_of
-from comitia.bft.objects.recursion import stack_budget
-from comitia.bft.objects.state import ReleasedStateSerializer, StateSerializer
+from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
+from comitia.bft.objects.shared_constants import stored_constant
 from comitia.embedded.determinism import ExecutionContext
-from comitia.embedded.errors import NotDeterministic
 from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
-from comitia.embedded.lifecycle import check_class
-from comitia.embedded.machine import CHUNK, MAX_BYTES, MAX_INLINE_ENTRIES, OutdatedCode
+from comitia.embedded.machine import CHUNK, MAX_INLINE_ENTRIES, OutdatedCode
 from comitia.embedded.serialization import SerializationError, TooManyEntries
 from comitia.kernel import DecodeError, NodeId
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
 from comitia.node.application_interface import UnsavableState
 from comitia.node.tls.keyring import name_of
+from comitia.quorums.byzantine import quorum_size
 from comitia.system import gc, seams
 from comitia.system.logging import Logger
 
-METHOD_FRAMES = 1000
 AUDITED_FIRST, AUDIT_INTERVAL = 20, 4096
 """Replicas audit the first calls of each method, and later one in this many."""
 MAX_AUDITED_ENTRIES = 10_000
 ANY_GRAPH_LEVEL = 5
 """From this feature level on, all replicas can save long chains, any cycle, and `VALUE_TYPES`."""
+AGREED_CODE_LEVEL = 5
+"""From this feature level on, a cluster that a released version has begun may agree on its code."""
+CODE_PREFIX = b"\xc1code "
+"""Begins a vote that names code.  Released replicas store only the vote's digest."""
 REPLY_BUDGET = 16 << 20
 """After this many bytes of replies, a request's further calls are not executed."""
 AUDIT_COST = 16
@@ -67,10 +79,28 @@ class Header(msgspec.Struct):
     number: int = 0
     """Counts the calls, and seeds `comitia.random`."""
     votes: dict[NodeId, tuple[int, bytes]] = {}
-    """The version that each replica runs, and the digest of its initial object."""
+    """The version that each replica runs, and the digest of the rest of its vote."""
     calls: dict[bytes, int] = {}
     failed_audit: list[bytes] = []
     """The methods of which every call is audited."""
+    code: str | UnsetType = UNSET
+    """The digest of the code in force; empty after a restore, until the replicas agree again.
+
+    While it is unset, as under released versions, each replica runs the code that it has.
+    """
+
+
+def vote_for(code: str, initial: bytes = b"") -> bytes:
+    """Return the contents of a vote for `code`, in a new cluster with its `initial` object."""
+    return CODE_PREFIX + code.encode() + b" " + initial if code else initial
+
+
+def split_vote(vote: bytes) -> tuple[str, bytes]:
+    """Return the arguments of `vote_for`."""
+    if not vote.startswith(CODE_PREFIX):
+        return "", vote
+    code, _, initial = vote.removeprefix(CODE_PREFIX).partition(b" ")
+    return code.decode("ascii", "replace"), initial
 
 
 class OpaqueObjectMachine:
@@ -116,75 +146,187 @@ class OpaqueObjectMachine:
     def restore(self, chunks: Iterable[bytes]) -> None:
         self._chunks = list(chunks)
 
+    def resume(self) -> None:
+        """After a restore from a backup, let the new cluster choose its code."""
+        header = msgspec.msgpack.decode(self._chunks[0], type=Header)
+        if header.code is not UNSET:
+            header.code, header.votes = "", {}
+            self._chunks[0] = msgspec.msgpack.encode(header)
+
 
 class BftObjectMachine(OpaqueObjectMachine):
     """Executes the calls of clients on the object; `StateMachine` documents the methods."""
 
-    def __init__(self, make: Callable[[], Any]) -> None:
+    def __init__(self, make: Callable[[], Any] | CodeStore) -> None:
         """Raises TypeError or NotDeterministic if `make()` cannot be replicated."""
-        self.object = _construct(make)
-        self.kind = type(self.object)
-        check_class(self.kind)
-        version = getattr(self.kind, "version", 1)
-        self.own_version = version if type(version) is int else 1
-        self._classes = KnownClasses(self.kind)
-        self._serializer = StateSerializer(self.kind, self._classes.all)
-        self._released_serializer = ReleasedStateSerializer(self.kind, self._classes.all)
+        self.store = make if isinstance(make, CodeStore) else CodeStore(make)
+        self.code = self.store.installed
+        """The code that holds `object`."""
+        self.kind, self.own_version = self.code.kind, self.code.version
+        self.initial = self.code.initial
+        self.object = self.code.construct()
+        self._stored: bytes | None = None  # in place of the object, while no code can load it
         self.feature_level: Callable[[], int] = lambda: ANY_GRAPH_LEVEL
         """Returns the feature level of the cluster."""
-        self.initial = self._serializer.save(self.object)
-        """The object for which this replica votes in a new cluster."""
-        if len(self.initial) > MAX_BYTES:
-            raise TypeError(f"a new {self.kind.__name__} may have at most {MAX_BYTES:,} bytes")
-        if self._serializer.save(_construct(make)) != self.initial:
-            raise NotDeterministic(
-                f"{self.kind.__name__}.__init__ is not deterministic: it made two different "
-                "objects; set such attributes in a command, with comitia.now() or comitia.random()"
-            )
         self.header = Header()
         self.history = CallHistory()
+        self.failed_switch = ""
+        """Why the code that was agreed last has not taken effect, or ""."""
+        self.may_differ = False
+        """Set after an event at which correct replicas may differ; the service resets it."""
         self._methods: dict[bytes, Method] = {}
         self._reply_budget = REPLY_BUDGET
+        self._half_done: set[str] = set()
 
     # Versions.
 
-    def count_vote(
-        self, replica: NodeId, version: int, initial: bytes, members: Collection[NodeId]
-    ) -> None:
-        """Record that `replica` runs `version` of the class, whose constructor makes `initial`.
+    @property
+    def missing_code(self) -> str:
+        """The digest of the code in force, if this replica lacks it, and so must apply nothing."""
+        return self.header.code or "" if self._stored is not None else ""
 
-        The object begins when f + 1 replicas agree, and is upgraded when all run a later version.
+    def count_vote(
+        self, replica: NodeId, version: int, contents: bytes, members: Collection[NodeId]
+    ) -> None:
+        """Record that `replica` has installed `version` of the class; see `vote_for`.
+
+        A new or restored cluster begins when a quorum agrees.  Later code needs all replicas.
         """
-        header = self.header
-        own_vote = header.votes[replica] = version, digest(initial)
-        votes = [header.votes[id] for id in members if id in header.votes]
+        header, (code, initial) = self.header, split_vote(contents)
+        header.votes[replica] = version, digest(contents)
+        supporters = self.supporters(header.votes[replica], members)
+        faults = (len(members) - 1) // 3
+        has_quorum = bool(code) and supporters >= quorum_size(len(members), faults)
         if not header.version:
-            if initial and votes.count(own_vote) > (len(members) - 1) // 3:
-                self._use_version(version)
-                self.object = self._serializer.load(initial)
-                self.history.begin_loaded([msgspec.msgpack.encode(header), initial])
-        elif (common := self.common_version(members)) > header.version:
-            old = header.version
-            self._use_version(common)
-            self.history.pause()
-            header.calls, header.failed_audit = {}, []
-            # An exception stops the replicas, all at this place, until their code is corrected.
-            if (upgrade := getattr(self.object, "upgrade", None)) is not None:
-                with stack_budget(METHOD_FRAMES), ExecutionContext(header.time_ms, header.number):
-                    upgrade(old)
+            if initial and (has_quorum if code else supporters > faults):
+                self._load(replace(header, version=version, code=code or UNSET), initial)
+        elif header.code == "":
+            if has_quorum:
+                self.switch(code)
+        else:
+            if header.code is UNSET and self.common_version(members) > header.version:
+                self._upgrade_in_place(self.common_version(members))
+            if code and supporters == len(members) and self.may_switch:
+                self.switch(code)
+
+    def supporters(self, vote: tuple[int, bytes], members: Collection[NodeId]) -> int:
+        """Return how many of `members` have cast `vote` last."""
+        return sum(self.header.votes.get(id) == vote for id in members)
 
     def common_version(self, members: Collection[NodeId]) -> int:
         """Return the latest version for which all `members` have voted, or 0."""
         return min(self.header.votes.get(id, (0, b""))[0] for id in members)
 
-    def _use_version(self, version: int) -> None:
-        if version > self.own_version:
+    @property
+    def may_switch(self) -> bool:
+        """Whether the object exists, and all replicas know how to move it to other code."""
+        knows_how = self.header.code is not UNSET or self.feature_level() >= AGREED_CODE_LEVEL
+        return bool(self.header.version) and knows_how
+
+    def switch(self, name: str) -> None:
+        """Move the object to the code with the digest `name`; if that fails, leave it as it is."""
+        header = self.header
+        if name == header.code or not self.may_switch:
+            return
+        self.may_differ = self.may_differ or header.code is UNSET
+        if (code := self.store.get(name)) is None:
+            self._load(replace(header, code=name), b"")
+            return
+        try:
+            if self._stored is None:
+                self._repair_for(code)
+            data = code.converted(self._saved(), header.version, header.time_ms, header.number)
+        except (UnfitCode, SerializationError, MemoryError) as error:
+            self.failed_switch = f"the code {name} has not taken effect: {error or 'no memory'}"
+            header.votes, self.may_differ = {}, True
+            log.error(self.failed_switch)
+        else:
+            changes = {"version": code.version, "code": name, "calls": {}, "failed_audit": []}
+            self._load(replace(header, **changes), data)
+            log.info("new code is in force", code=name, version=code.version)
+
+    def rehearse(self, name: str) -> str:
+        """Try the code with the digest `name` on copies; return why it is unfit, or ""."""
+        header = self.header
+        try:
+            if (code := self.store.get(name)) is None:
+                return "this replica lacks it: start the replica with that code first"
+            if self.missing_code or name == header.code:
+                return ""
+            try:
+                arguments = self._saved(), header.version, header.time_ms, header.number
+            except SerializationError as error:
+                advice = f"let {self.kind.__name__}.__repair__(self) remove that value"
+                return "" if hasattr(code.kind, "__repair__") else f"{error}; {advice}"
+            data = code.converted(*arguments)
+            if data != code.converted(*arguments):
+                return f"`upgrade` or a new default is not deterministic: {DETERMINISM_ADVICE}"
+        except (UnfitCode, OutdatedCode) as error:
+            return str(error)
+        for message in code.missing_attributes(data):
+            log.error(message)
+        return ""
+
+    def _saved(self) -> bytes:
+        self.code.activate()
+        if self._stored is None:
+            return self.code.serializer.save_checked(self.object)
+        return self._stored
+
+    def _repair_for(self, code: Code) -> None:
+        """Let the new `code` correct an object that cannot be saved, and so could never move."""
+        if (repair := getattr(code.kind, "__repair__", None)) is None:
+            return
+        self.code.activate()
+        self.history.pause()
+        try:
+            with stack_budget(METHOD_FRAMES), ExecutionContext(self.header.time_ms, 0):
+                repair(self.object)
+        except Exception as error:
+            raise UnfitCode(f"{self.kind.__name__}.__repair__ has raised {error!r}") from error
+
+    def _upgrade_in_place(self, version: int) -> None:
+        """Upgrade as released versions do: all replicas run code that has both versions."""
+        header, old = self.header, self.header.version
+        self.code.activate()
+        self._methods = self._methods_in(self.code, version)
+        self.history.pause()
+        header.version, header.calls, header.failed_audit = version, {}, []
+        # An exception stops the replicas, all at this place, until their code is corrected.
+        if (upgrade := getattr(self.object, "upgrade", None)) is not None:
+            with stack_budget(METHOD_FRAMES), ExecutionContext(header.time_ms, header.number):
+                upgrade(old)
+
+    def _load(self, header: Header, data: bytes) -> None:
+        """Continue with `header` and the object in `data`.  Raises DecodeError and OutdatedCode."""
+        code: Code | None = self.store.installed
+        if header.code is not UNSET:
+            self.store.record_agreement()
+            code = self.store.get(header.code)
+        elif header.version:
+            code = self.store.before_agreement()
+        if code is not self.code:
+            self.history = CallHistory()
+        if code is None:
+            if header.code:
+                log.error("the code in force is missing: nothing is executed", code=header.code)
+            self.object, self._stored, self._methods = None, data, {}
+        else:
+            code.activate()
+            methods = self._methods_in(code, header.version, header.code is not UNSET)
+            with gc.paused():
+                self.object = code.serializer.load(data if header.version else self.initial)
+            self.code, self._stored, self._methods = code, None, methods
+            self.history.begin_loaded([msgspec.msgpack.encode(header), data])
+        self.header, self.failed_switch = header, ""
+
+    def _methods_in(self, code: Code, version: int, is_agreed: bool = False) -> dict[bytes, Method]:
+        if version > code.version:
             raise OutdatedCode(
                 f"the cluster runs version {version} of {self.kind.__name__}, and this replica has "
-                f"version {self.own_version}: start it with the newer code"
+                f"version {code.version}: start it with the newer code"
             )
-        self.header.version = version
-        self._methods = methods_of(self.kind, version, self._classes)
+        return methods_of(code.kind, version, code.classes, fills_defaults=is_agreed)
 
     # Calls.
 
@@ -202,6 +344,7 @@ class BftObjectMachine(OpaqueObjectMachine):
         self.header.time_ms = max(self.header.time_ms, time_ms)
         caller = name_of(origin)
         replies: list[Reply] = []
+        self.code.activate()
         with stack_budget(METHOD_FRAMES):
             for command in commands:
                 replies.append(self._execute(command, origin, caller))
@@ -234,21 +377,27 @@ class BftObjectMachine(OpaqueObjectMachine):
                 f"differs, or {name}.__init__ is not deterministic"
             )
             return TRY_AGAIN + text.encode()
+        if self._stored is not None:
+            return TRY_AGAIN + b"too few replicas of the restored cluster have equal code that fits"
         if list(command) == [VERSION]:
             return version
         # Replicas that already have the code of a later version must give the same text.
         return REFUSED + f"version {version} of {name}, which is in force, lacks it".encode()
 
     def _call(self, instance: Any, command: Command, caller: str) -> bytes:
-        header = self.header
+        header, method = self.header, self._methods[command[0]]
         with ExecutionContext(header.time_ms, header.number, caller, instance, header.version):
-            return self._methods[command[0]].call(instance, command[1], command[2])
+            return method.call(instance, command[1], command[2], self._on_exhaustion)
+
+    def _on_exhaustion(self) -> None:
+        """Other replicas may have more memory, or need a frame less for optimised bytecode."""
+        self.may_differ = True
 
     def _audit(self, command: Command, caller: str) -> tuple[bytes, list[bytes]]:
         """Execute a call on the object and on a copy; return its reply and the two digests."""
-        method, serializer = self._methods[command[0]], self._serializer
+        method, serializer = self._methods[command[0]], self.code.serializer
         if self.feature_level() < ANY_GRAPH_LEVEL:
-            serializer = self._released_serializer
+            serializer = self.code.released_serializer
         try:
             before = serializer.save(self.object, MAX_AUDITED_ENTRIES)
             copy = serializer.load(before)
@@ -263,7 +412,7 @@ class BftObjectMachine(OpaqueObjectMachine):
             self._undo(command, before, f"after {method.name}, {error}")
             return REFUSED + b"the object could not be saved after it; see a replica's log", []
         if (reply, after) != (second_reply, second_after):
-            text = f"{method.name} is not deterministic, and was undone: {DETERMINISM_ADVICE}"
+            text = f"{method.name} is not deterministic, and was undone: {self._advice()}"
             self._undo(command, before, text)
             return UNDONE + text.encode(), []
         if method.is_query and after != before:
@@ -272,10 +421,24 @@ class BftObjectMachine(OpaqueObjectMachine):
                 command, before, f"{method.name} is a query, and changed the object: {advice}"
             )
             return reply, []
+        if reply.startswith(RAISED) and after != before and method.name not in self._half_done:
+            self._half_done.add(method.name)
+            log.warning(
+                f"{method.name} has changed the object, and then raised an exception; the change "
+                "remains, so check first, and change afterwards"
+            )
         return reply, [digest(before), digest(after)]
 
+    def _advice(self) -> str:
+        if self.header.code and (name := stored_constant(self.object, self.code.program)):
+            return (
+                f"the object holds a mutable part of the constant {name}, of which a restarted "
+                "replica has only a copy; store a copy, or make its class frozen"
+            )
+        return DETERMINISM_ADVICE
+
     def _undo(self, command: Command, before: bytes, reason: str) -> None:
-        self.object = self._serializer.load(before)
+        self.object = self.code.serializer.load(before)
         if command[0] not in self.header.failed_audit:
             self.header.failed_audit.append(command[0])
             log.error(reason)
@@ -303,10 +466,16 @@ class BftObjectMachine(OpaqueObjectMachine):
         header = msgspec.msgpack.encode(self.header)
         if not self.header.version:
             return iter([header])
+        if self.missing_code:
+            raise OSError(f"this replica lacks the code {self.missing_code}")
+        if self._stored is not None:
+            return chain([header], _equal_chunks(iter([self._stored])))
+        self.code.activate()
+        serializer = self.code.serializer
         try:
-            pieces = iter([self._serializer.save_checked(self.object, inline_entries)])
+            pieces = iter([serializer.save_checked(self.object, inline_entries)])
         except TooManyEntries:
-            pieces = run_in_fork(lambda: self._serializer.save_checked(self.object))
+            pieces = run_in_fork(lambda: serializer.save_checked(self.object))
         except SerializationError as error:  # as with a full disk: the log grows meanwhile
             raise UnsavableState(str(error)) from error
         return chain([header], _equal_chunks(pieces))
@@ -315,19 +484,14 @@ class BftObjectMachine(OpaqueObjectMachine):
         rest = iter(chunks)
         try:
             header = msgspec.msgpack.decode(next(rest, b""), type=Header)
-            data = b"".join(rest)
-            with gc.paused():
-                instance = self._serializer.load(data if header.version else self.initial)
-            self._use_version(header.version)
+            self._load(header, b"".join(rest))
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise DecodeError(str(error)) from error
-        self.header, self.object = header, instance
-        self.history.begin_loaded([msgspec.msgpack.encode(header), data])
 
-
-def _construct(make: Callable[[], Any]) -> Any:
-    with ExecutionContext(0, 0):
-        return make()
+    def resume(self) -> None:
+        """After a rescue, let the new cluster choose its code."""
+        if self.header.code:
+            self._load(replace(self.header, code="", votes={}), self._saved())
 
 
 def _equal_chunks(pieces: Iterator[bytes]) -> Iterator[bytes]:

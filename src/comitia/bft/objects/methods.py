@@ -16,15 +16,28 @@ class Method:
     """One command or query, as one version of the class implements it."""
 
     def __init__(
-        self, name: str, body: Callable[..., Any], is_query: bool, classes: KnownClasses
+        self,
+        name: str,
+        body: Callable[..., Any],
+        is_query: bool,
+        classes: KnownClasses,
+        fills_defaults: bool,
     ) -> None:
         self.name, self.is_query, self._body = name, is_query, body
         self._types = MethodTypes(name, body)
-        self._arguments = ValueCodec(classes.arguments, for_arguments=True)
+        self._arguments = ValueCodec(
+            classes.arguments, for_arguments=True, fills_defaults=fills_defaults
+        )
         self._replies = ValueCodec(classes.all, for_arguments=False)
         self._no_keywords = self._arguments.pack(None)
 
-    def call(self, instance: Any, packed_args: bytes, packed_kwargs: bytes) -> bytes:
+    def call(
+        self,
+        instance: Any,
+        packed_args: bytes,
+        packed_kwargs: bytes,
+        on_exhaustion: Callable[[], None],
+    ) -> bytes:
         """Return the reply; no exception of the method or of its arguments escapes."""
         failure: BaseException
         try:
@@ -32,10 +45,12 @@ class Method:
             self._types.check_arguments(args, kwargs)
             return RESULT + self._pack_result(self._body(instance, *args, **kwargs))
         except RecursionError:  # its text depends on what the interpreter has optimised so far
+            on_exhaustion()
             failure = RecursionError(f"{self.name} recursed too deeply")
         except MemoryError:
             # To stop here would let one client stop all replicas.  A replica that alone had no
             # memory differs from now on, and fetches the certified state like any other that does.
+            on_exhaustion()
             failure = MemoryError(f"{self.name} ran out of memory")
         except BaseException as error:  # noqa: BLE001 - it is the caller's answer
             failure = error
@@ -64,11 +79,17 @@ class Method:
         return packed
 
 
-def methods_of(kind: type, version: int, classes: KnownClasses) -> dict[bytes, Method]:
+def methods_of(
+    kind: type, version: int, classes: KnownClasses, fills_defaults: bool
+) -> dict[bytes, Method]:
     """Return the methods that `version` of the class has, by their words in calls."""
     return {
         f".{name}".encode(): Method(
-            f"{kind.__name__}.{name}", body, isinstance(method, QueryMethod), classes
+            f"{kind.__name__}.{name}",
+            body,
+            isinstance(method, QueryMethod),
+            classes,
+            fills_defaults,
         )
         for name, method in replicated_methods(kind).items()
         if (body := method.body(version)) is not None

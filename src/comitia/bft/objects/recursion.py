@@ -13,6 +13,8 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+METHOD_FRAMES = 1000
+
 
 @contextmanager
 def stack_budget(frames: int) -> Iterator[None]:

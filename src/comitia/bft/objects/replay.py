@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import signal
-from pkgutil import resolve_name
 
 import msgspec
 
 from comitia.bft.messages import digest, encode
+from comitia.bft.objects.code import CodeStore
 from comitia.bft.objects.history import Restore, Step
 from comitia.bft.objects.machine import BftObjectMachine
+from comitia.bft.objects.program import Program, Source
 from comitia.embedded.replay_process import answer_replays
 
 TIMEOUT_S = 300
@@ -19,8 +20,7 @@ TIMEOUT_S = 300
 class Replay(msgspec.Struct):
     """The work of one process."""
 
-    target: str
-    """MODULE:CLASS."""
+    source: Source
     steps: list[Step]
     checks: list[int]
     """The indexes of the steps after which to report a digest of all outcomes so far."""
@@ -30,7 +30,7 @@ class Replay(msgspec.Struct):
 
 def digests_of(replay: Replay) -> list[bytes]:
     """Execute `replay`, and return a digest for each of its checks."""
-    machine = BftObjectMachine(resolve_name(replay.target))
+    machine = BftObjectMachine(CodeStore(Program(replay.source)))
     outcomes, digests = b"", []
     for index, step in enumerate(replay.steps):
         if isinstance(step, Restore):

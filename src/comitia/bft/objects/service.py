@@ -1,43 +1,56 @@
-"""The service of a replica with an object: it also votes for the version of its class."""
+"""The service of a replica with an object: it also votes for its code, and switches to new code."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal
 
 import msgspec
+from msgspec import UNSET
 
 from comitia.bft.agreed_time import AgreedTimeMultiplexer
 from comitia.bft.messages import digest
 from comitia.bft.objects.calls import APPLICATION, DETERMINISM_ADVICE
+from comitia.bft.objects.code import CodeStore, KeptCode
 from comitia.bft.objects.diagnosis import Diagnosis
 from comitia.bft.objects.equal_code import equal_settings
+from comitia.bft.objects.honest_differences import HonestDifferences
 from comitia.bft.objects.impure_calls import impure_calls
-from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine, log
+from comitia.bft.objects.machine import (
+    BftObjectMachine,
+    OpaqueObjectMachine,
+    log,
+    split_vote,
+    vote_for,
+)
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.bft.replica_service import ReplicaService
-from comitia.kernel import NodeId, Propose, Record, Request, Slot
+from comitia.embedded.machine import OutdatedCode
+from comitia.kernel import Node, NodeId, Propose, Record, Request, Slot
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies, StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.approvals import decode_enacted
 from comitia.protocols.pbft.state import VOTE_PREFIX, Permits, decode_canonical
 from comitia.system import seams
 
 VERSION_PREFIX = VOTE_PREFIX + b"\xc1version"
 REVOTE_MS = 2000
+BLIND_REVOTE_MS = 10_000
+"""The interval of votes at a replica that lacks the code in force, and so cannot count them."""
 
 
 class VersionVote(Record):
-    """A replica says which code it runs: see `BftObjectMachine.count_vote`."""
+    """A replica says which code it has installed: see `BftObjectMachine.count_vote`."""
 
     replica: NodeId
     version: int
-    initial: bytes
-    """The initial object; empty once the cluster has one."""
+    contents: bytes = msgspec.field(name="initial")
+    """See `vote_for`."""
     members: tuple[NodeId, ...]
     """The replicas check this before they order the vote; the state machine knows no members."""
 
@@ -54,7 +67,7 @@ def with_opaque_object(primary: StateMachine) -> Multiplexer:
 class ObjectMultiplexer(AgreedTimeMultiplexer):
     """The object, keys and locks; their limits hold for a request, however it mixes them."""
 
-    def __init__(self, keys: SimpleRedis, make: Callable[[], Any]) -> None:
+    def __init__(self, keys: SimpleRedis, make: Callable[[], Any] | CodeStore) -> None:
         super().__init__(keys, {APPLICATION: partial(BftObjectMachine, make)})
         machine = self.machine(APPLICATION)
         assert isinstance(machine, BftObjectMachine)
@@ -88,17 +101,27 @@ class ObjectService(ReplicaService):
         make: Callable[[], Any],
         reads: Literal["lease", "index", "stale"],
         deadline_ms: int,
+        kept_code: KeptCode | None = None,
     ) -> None:
-        self._multiplexer = ObjectMultiplexer(primary, make)
+        """Without `kept_code`, as in a tool, a log that needs other code raises OutdatedCode."""
+        self._store, self._keeps_code = CodeStore(make, kept_code), kept_code is not None
+        self._multiplexer = ObjectMultiplexer(primary, self._store)
         super().__init__(self._multiplexer, reads, deadline_ms)
         self._object = self._multiplexer.object_machine
         self._next_vote_ms = 0
-        self._diagnosis = Diagnosis(make, self._object)
-        self.equal_settings = equal_settings(self._object.kind)
+        self._objection: str | None = None  # to the installed code, once it has been rehearsed
+        self._diagnosis = Diagnosis(self._object)
+        self._differences = HonestDifferences(self._object)
+        self.equal_settings = equal_settings(self._object.kind, not self._store.has_agreed)
+
+    def before_start(self, node: Node) -> None:
+        assert isinstance(node, PbftReplica)
+        node.machine_format = partial(self._differences.format, node)
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
         self._replica.permits = partial(self._permits, self._replica.permits)
+        self._store.keep_installed()
         for method, source in impure_calls(self._object.kind):
             log.warning(f"{method} uses {source}, which is not deterministic: {DETERMINISM_ADVICE}")
 
@@ -114,41 +137,112 @@ class ObjectService(ReplicaService):
     def diagnosis(self) -> str:
         return self._diagnosis.finding
 
+    @property
+    def executes(self) -> bool:
+        return not self._object.missing_code
+
+    def status_facts(self) -> Mapping[str, str]:
+        machine, installed = self._object, self._store.installed.digest
+        facts = {
+            "code": machine.header.code or "",
+            "code_installed": installed,
+            "code_recorded": self._recorded_code if self.member else "",
+            "code_format": machine.code.format if self.executes else "missing",
+            "code_problem": machine.failed_switch,
+        }
+        if self._objection and installed != machine.header.code:
+            facts["code_problem"] = f"the code {installed} is unfit: {self._objection}"
+        return {name: value for name, value in facts.items() if value}
+
+    def objection_to_code(self, name: str) -> str:
+        if not self._object.may_switch:
+            return "the replicas have not agreed on the initial object"
+        if name == self._store.installed.digest and not self._store.keep_installed():
+            return "this replica cannot store a copy of it: see its log"
+        return self._object.rehearse(name)
+
+    # Votes, which choose the code until the owners' record names it.
+
+    @property
+    def _recorded_code(self) -> str:
+        return "" if self._replica.record is None else self._replica.record.code
+
     def _permits(self, otherwise: Permits, signer: NodeId, operation: bytes) -> bool:
         vote = _decode_vote(operation)
         if vote is None:
             return otherwise(signer, operation)
-        return vote.replica == signer and vote.members == self._members and vote.version > 0
+        is_own = vote.replica == signer and vote.members == self._members
+        return is_own and vote.version > 0 and not self._recorded_code
 
     def requests(self) -> list[Request]:
         requests = super().requests()
-        if self.member and seams.simulator is None:
+        if not self.member:
+            return requests
+        requests += self._differences.requests(self.host, self._replica)
+        if seams.simulator is None and self.executes:
             self._diagnosis.poll(self._replica)
-        if self.member and elapsed_ms() >= self._next_vote_ms and self._must_vote():
-            self._next_vote_ms = elapsed_ms() + REVOTE_MS
-            machine = self._object
-            initial = b"" if machine.header.version else machine.initial
-            vote = VersionVote(self.member, machine.own_version, initial, self._members)
+        if elapsed_ms() >= self._next_vote_ms and (vote := self._due_vote()) is not None:
+            self._next_vote_ms = elapsed_ms() + (REVOTE_MS if self.executes else BLIND_REVOTE_MS)
             requests.append(Propose(VERSION_PREFIX + msgspec.msgpack.encode(vote)))
         return requests
 
-    def _must_vote(self) -> bool:
+    def _due_vote(self) -> VersionVote | None:
+        if self._recorded_code or self.member not in self._replica.members:
+            return None
         machine, header = self._object, self._object.header
-        recorded = header.votes.get(self.member, (header.version, b""))
-        if not header.version:
-            is_due = recorded != (machine.own_version, digest(machine.initial))
-        elif recorded[0] != machine.own_version:
+        version, contents = self._own_vote()
+        own = version, digest(contents)
+        if header.votes.get(self.member, (header.version, digest(b""))) != own:
             is_due = True
-        else:  # the last replica with old code may have been removed
-            is_due = machine.common_version(self._members) > header.version
-        return is_due and not any(
+        elif header.code is UNSET and machine.common_version(self._members) > header.version > 0:
+            is_due = True  # the last replica with old code may have been removed
+        else:
+            is_news = machine.may_switch and split_vote(contents)[0] not in ("", header.code)
+            is_unanimous = machine.supporters(own, self._members) == len(self._members)
+            is_due = is_news and (is_unanimous or not self.executes)
+        is_in_flight = is_due and any(
             request.client == self.member and request.operation.startswith(VERSION_PREFIX)
             for _, request in self._replica.waiting.values()
         )
+        if is_in_flight or not is_due:
+            return None
+        return VersionVote(self.member, version, contents, self._members)
+
+    def _own_vote(self) -> tuple[int, bytes]:
+        """Vote for the installed code, unless it is unfit."""
+        machine, installed = self._object, self._store.installed
+        if not machine.header.version:
+            founder = self._store.get(installed.digest) or installed
+            return installed.version, vote_for(installed.digest, founder.initial)
+        if not machine.may_switch or not installed.digest:
+            return installed.version, b""
+        if self._objection is None:
+            self._objection = self.objection_to_code(installed.digest)
+            if self._objection:
+                log.error(f"the installed code is unfit: {self._objection}", code=installed.digest)
+        is_unfit = self._objection or installed.digest in machine.failed_switch
+        return installed.version, b"" if is_unfit else vote_for(installed.digest)
+
+    # The log.
 
     def apply(self, slot: Slot, value: bytes) -> None:
+        machine, vote, change = self._object, _decode_vote(value), decode_enacted(value)
+        if missing := machine.missing_code:
+            if not self._keeps_code:
+                raise OutdatedCode(f"the log needs the code {missing}, and not this class")
+            named = change.code if change else split_vote(vote.contents)[0] if vote else ""
+            if named and self._store.has(named) and not (vote and vote.replica == self.member):
+                self._differences.expect_switch()
+            return
+        earlier_format = machine.code.format
         super().apply(slot, value)
-        if (vote := _decode_vote(value)) is not None:
+        if vote is not None or (change is not None and change.code):
             self._multiplexer.used.add(APPLICATION)
-            self._object.apply((), self._multiplexer.time_ms)
-            self._object.count_vote(vote.replica, vote.version, vote.initial, vote.members)
+            machine.apply((), self._multiplexer.time_ms)
+            if vote is not None:
+                machine.count_vote(vote.replica, vote.version, vote.contents, vote.members)
+            elif change is not None:
+                machine.switch(change.code)
+        if machine.may_differ:
+            snapshot = self._replica.snapshot if self.member else 0
+            self._differences.on_doubt(slot, earlier_format, snapshot)

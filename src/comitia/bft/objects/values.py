@@ -30,7 +30,7 @@ from comitia.bft.objects.standard_values import (
 )
 from comitia.bft.objects.type_check import SCALARS
 from comitia.embedded.machine import MAX_BYTES
-from comitia.embedded.record_fields import attributes_of
+from comitia.embedded.record_fields import attributes_of, fields
 from comitia.embedded.serialization import SerializationError
 
 MAX_DEPTH = 50
@@ -55,8 +55,12 @@ _decode = msgspec.msgpack.Decoder().decode
 class ValueCodec:
     """Encodes and decodes values that consist of standard types and of `classes`."""
 
-    def __init__(self, classes: Mapping[str, type], *, for_arguments: bool) -> None:
+    def __init__(
+        self, classes: Mapping[str, type], *, for_arguments: bool, fills_defaults: bool = False
+    ) -> None:
+        """With `fills_defaults`, a sender with older code may omit fields that have a default."""
         self.classes, self.for_arguments = classes, for_arguments
+        self.fills_defaults = fills_defaults
         self.names = {kind: name for name, kind in classes.items()}
 
     def pack(self, value: Any) -> bytes:
@@ -74,15 +78,18 @@ class ValueCodec:
         try:
             if len(data) > MAX_BYTES:
                 raise _too_large()
-            plain = _decode(data)
+            plain, is_complete = _decode(data), True
             if type(plain) in SCALARS:
                 value = plain
             elif type(plain) is list and plain[0] == "tuple" and _are_flat(plain):
                 value = tuple(plain[1:])
             else:
-                value = _Decoder(self).value(plain, 0)
-            if self.for_arguments and self.pack(value) != data:
-                raise ValueError("the encoding is not canonical")
+                decoder = _Decoder(self)
+                value, is_complete = decoder.value(plain, 0), not decoder.has_filled
+            if self.for_arguments:
+                packed = self.pack(value)  # which also checks the limits
+                if (packed if is_complete else _encode(plain)) != data:
+                    raise ValueError("the encoding is not canonical")
         except Exception as error:
             raise ValueError(f"{type(error).__name__}: {error}") from error
         return value
@@ -208,6 +215,9 @@ def _large_integer(value: int) -> list[str]:
 
 
 class _Decoder(_Walk):
+    has_filled = False
+    """Whether a record has got a default that the bytes lack."""
+
     def value(self, plain: Any, depth: int) -> Any:
         if type(plain) in SCALARS:
             return plain
@@ -236,7 +246,15 @@ class _Decoder(_Walk):
             if tuple(map(type, parts)) != _STANDARD[name].parts:
                 raise ValueError(f"not the parts of a {name}")
             return _STANDARD[name].build(*parts)
-        return _instance(self._codec.classes[name], parts)
+        kind = self._codec.classes[name]
+        if self._codec.fills_defaults and len(parts) < 2 * len(fields(kind)) and _is_record(kind):
+            self.has_filled = True
+            parts = _flat(instances.with_defaults(kind, _paired(parts)).items())
+        return _instance(kind, parts)
+
+
+def _is_record(kind: type) -> bool:
+    return not issubclass(kind, enum.Enum | Exception)
 
 
 def _instance(kind: Any, parts: list[Any]) -> Any:

@@ -41,11 +41,12 @@ def protocol_named(name: str) -> Protocol:
 
 
 def replicated_class(
-    target: str, protocol: Protocol, embedded: bool = False
+    target: str, protocol: Protocol, embedded: bool = False, data: Path | None = None
 ) -> Callable[[], Any] | None:
     """Return what `--object` names, or None if `target` is empty.  Raises UsageError.
 
-    `embedded` means that the class is one for `comitia.open`, and not for PBFT.
+    `embedded` means that the class is one for `comitia.open`, and not for PBFT.  With `data`,
+    this process will execute the log of the replica in that directory.
     """
     if not target:
         return None
@@ -56,6 +57,10 @@ def replicated_class(
         )
     if not all(target.rpartition(":")):
         raise click.UsageError(f"--object {target}: want MODULE:CLASS, such as stock:Stock")
+    if data is not None and not embedded and _is_own_process():
+        from comitia.bft.objects.environment import prepare_process
+
+        prepare_process(data)
     from comitia.bft.objects.machine import BftObjectMachine
     from comitia.embedded.lifecycle import check_class
 
@@ -68,6 +73,11 @@ def replicated_class(
     except Exception as error:  # also those of the user's constructor
         raise click.UsageError(f"--object {target}: {type(error).__name__}: {error}") from error
     return make
+
+
+def _is_own_process() -> bool:
+    """Return whether this process runs only the present command, and is no program or test."""
+    return sys.argv[1:2] == [click.get_current_context().info_name]
 
 
 def with_refinement(protocol: Any, file: str, in_model: bool = False) -> Protocol:

@@ -224,7 +224,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         snapshot=host.snapshot_slot,
         voters=view.voters,
         learners=view.learners,
-        facts=dict(view.facts),
+        facts={**dict(view.facts), **host.application.status_facts()},
         doors=doors,
         peers=[
             PeerStatus(

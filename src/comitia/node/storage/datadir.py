@@ -29,6 +29,8 @@ OPTIONS: Final = "options"
 """The protocol's options that must never change: see `comitia.node.member_settings`."""
 OBJECT: Final = "object"
 """Only for replicas with `--object`: see `object_record.py`."""
+CODE: Final = "code"
+"""Only for replicas with `--object`: the subdirectory with copies of the class's source."""
 EVENTS: Final = "events"
 """The history that `comitia events` shows: see `comitia.node.admin.event_log`."""
 DAMAGE: Final = "damage"
@@ -72,6 +74,7 @@ LOG: Final = "log"
 ENTRIES: Final = (
     LOCK, IDENTITY, SUCCESSOR, ADDRESS_BOOK, CLOCK, OPTIONS, EVENTS, DAMAGE, DAMAGED, REPAIR, WAL,
     SNAPSHOTS, EXECUTED, SOCKET, USERS, LOG, CRASHES, OBJECT, NEXT_IDENTITY, DISPLACED, ASIDE,
+    CODE,
 )  # fmt: skip
 """What the directory may contain besides the subdirectories of the services."""
 WRITTEN_IN_PLACE: Final = (LOCK, WAL, SNAPSHOTS, f"{WAL}/[0-9a-f]*{SEGMENT_SUFFIX}")

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from comitia.node.config import Config, ConfigError
-from comitia.node.storage.datadir import EXECUTED, OBJECT
+from comitia.node.storage.datadir import CODE, EXECUTED, OBJECT
 from comitia.node.tls.keyring import write_atomically
 
 
@@ -45,4 +45,5 @@ def check_object(config: Config) -> None:
 def record_object(config: Config) -> None:
     """Store the setting in the locked data directory.  Raises OSError."""
     if config.object != recorded_object(Path(config.data)):
+        (Path(config.data) / CODE).mkdir(0o750, exist_ok=True)  # released versions have none
         write_atomically(Path(config.data) / OBJECT, config.object, 0o640)

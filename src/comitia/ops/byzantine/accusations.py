@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
-from comitia.ops.byzantine.votes import shared_items
+from comitia.ops.byzantine.votes import shared, shared_items
 
 
 def faulty_replicas(replicas: ReplicaStatuses) -> dict[int, str]:
@@ -34,6 +34,12 @@ def diagnoses(replicas: ReplicaStatuses) -> list[str]:
     return shared_items(findings, replicas.needed)
 
 
+def _dismissed_at(replicas: ReplicaStatuses, id: int) -> int:
+    """Return the slot at which, as f + 1 replicas say, the owners have excused replica `id`."""
+    slots = (status.facts.get(f"dismissed n{id}", "") for status in replicas.witnesses)
+    return max(map(int, filter(str.isdecimal, shared(slots, replicas.needed))), default=0)
+
+
 def _convicted(replicas: ReplicaStatuses) -> Iterator[tuple[int, str]]:
     """Yield the replicas against which any other has a valid proof, and what it proves."""
     from comitia.protocols.pbft.keys import Ed25519  # other clusters need not import PBFT
@@ -47,6 +53,7 @@ def _convicted(replicas: ReplicaStatuses) -> Iterator[tuple[int, str]]:
         agreed.voters,
         agreed.settings.get("options.cluster", agreed.cluster),
         int(agreed.settings.get("options.epoch", 0)),
+        tuple((id, slot) for id in agreed.voters if (slot := _dismissed_at(replicas, id))),
     )
     settled = set(repaired_faults(replicas))  # a proof stays valid after the repair
     for status in replicas.witnesses:

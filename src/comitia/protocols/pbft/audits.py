@@ -11,6 +11,7 @@ recovering replica fetches only the pages that differ.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Literal
 
 from comitia.kernel import NodeId, Out, Slot, received, replace
@@ -119,11 +120,23 @@ class Audits(Section):
 
     # Attestations.
 
+    machine_format: Callable[[], str] = staticmethod(str)
+    """The host's function that names whatever else its results depend on, such as a user's code."""
+
+    @property
+    def result_format(self) -> str:
+        """Replicas compare their results only if this is equal.
+
+        It changes with each dismissal, so that no excused result meets a later attestation.
+        """
+        dismissals = "".join(f" {slot}" for _, slot in self.dismissed)
+        return self.options.state_format + self.machine_format() + dismissals
+
     def attest(
         self, topic: Literal["state", "reply"], slot: Slot, inputs: object, result: Digest
     ) -> Attestation:
         """Sign `result`, which every correct replica of this format computes from `inputs`."""
-        subject = digest((self.options.state_format, inputs))
+        subject = digest((self.result_format, inputs))
         return self.with_signature(Attestation(topic, slot, subject, result, self.id))
 
     def attest_snapshot(self, state: Executed, content: Digest, out: Out) -> None:
@@ -169,6 +182,21 @@ class Audits(Section):
             self.awaits_repair = False
         elif slot > max(self.false_slot, self.snapshot):
             self.false_slot = slot
+            self.awaits_repair, self.repair_tick = True, self.ticks + 1
+
+    # Differences that are no evidence: only the host knows whether a snapshot of others suits it.
+
+    def signers_of_later_snapshots(self) -> dict[tuple[int, Digest], list[NodeId]]:
+        """Return who has signed each snapshot after this replica's last proved one."""
+        signers: dict[tuple[int, Digest], list[NodeId]] = {}
+        for id in self.others:
+            for vote in self.snapshot_votes.get(id, ()):
+                if vote.sequence > self.saved.sequence:
+                    signers.setdefault((vote.sequence, vote.digest), []).append(id)
+        return signers
+
+    def on_fetch_state(self) -> None:
+        if self.audits and self.can_certify and not self.awaits_repair:
             self.awaits_repair, self.repair_tick = True, self.ticks + 1
 
 

@@ -2,7 +2,8 @@
 
 A replica never records what another replica or a client merely reports.  It records a proof that it
 has verified, or what it has received from the accused itself.  It keeps one entry for each member
-and kind, until the member is removed or gets a new key.  Evidence excludes nobody from a vote.
+and kind, until the member is removed or gets a new key, or until the owners dismiss evidence of
+false results.  Evidence excludes nobody from a vote.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ class Accusations(Section):
 
     @property
     def verifier(self) -> Verifier:
-        return Verifier(self.keys, self.members, self.options.cluster, self.options.epoch)
+        return Verifier(
+            self.keys, self.members, self.options.cluster, self.options.epoch, self.dismissed
+        )
 
     def evidence_against(self, member: NodeId, kind: str) -> Evidence | None:
         entries = (each for each in self.current_evidence if each.replica == member)
@@ -53,8 +56,9 @@ class Accusations(Section):
         false_state = self.evidence_against(accused.replica, FALSE_STATE)
         if false_state is not None and accused.slot <= false_state.slot:
             return  # known already, or from before a repair
+        slot = max(accused.slot, self.verifier.excused_until(accused.replica) + 1)
         self.record_evidence(
-            Evidence(accused.replica, kind, DESCRIPTIONS[kind], encode_proof(proof), accused.slot)
+            Evidence(accused.replica, kind, DESCRIPTIONS[kind], encode_proof(proof), slot)
         )
 
     def record_true_state(self, member: NodeId, slot: Slot) -> None:

@@ -268,6 +268,10 @@ class Dispute(Request):
     attestations: tuple[Attestation, ...]
 
 
+class FetchState(Request):
+    """Replace the host's state by the next certified snapshot of others.  There is no answer."""
+
+
 # Changes of membership.
 
 

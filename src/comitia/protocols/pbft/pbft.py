@@ -19,6 +19,7 @@ from comitia.protocols.pbft.messages import (
     CatchUp,
     ClientRequest,
     Dispute,
+    FetchState,
     Lineage,
     ReadOnly,
     Status,
@@ -107,6 +108,8 @@ class PbftReplica(
             self.on_approve(request, out)
         elif isinstance(request, Dispute):
             self.on_dispute(request)
+        elif isinstance(request, FetchState):
+            self.on_fetch_state()
         else:
             super().on_request(request, out)
 

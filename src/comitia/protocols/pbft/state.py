@@ -85,6 +85,8 @@ AUDIT_MARKER = MEMBERSHIP_PREFIX + b"\xc1audit"
 """The operation after which replicas take a snapshot.  To older versions it is a malformed change
 of membership, which they order and ignore.
 """
+FALSE_RESULTS = "false-state", "false-reply"
+"""The kinds of evidence that may have an honest cause, and that the owners can dismiss."""
 VIEWS_PER_EPOCH = 10**9
 """How many view numbers each configuration owns: 2000000003 is the fourth view of the third
 configuration.  So a vote for a view never counts in another configuration.
@@ -610,12 +612,19 @@ class State(Replica):
         return self.options.audit_ms > 0
 
     @property
+    def dismissed(self) -> tuple[tuple[NodeId, Slot], ...]:
+        """For some members, the slot up to which the owners have excused their results."""
+        return () if self.record is None else self.record.dismissed
+
+    @property
     def current_evidence(self) -> tuple[Evidence, ...]:
         """The evidence against members that still have the key with which they misbehaved."""
+        excused = dict(self.dismissed)
         return tuple(
             each
             for each in self.evidence
             if each.replica in self.members and each.key == self.keys.public_of(each.replica)
+            if each.kind not in FALSE_RESULTS or each.slot > excused.get(each.replica, -1)
         )
 
     @property

@@ -13,18 +13,17 @@ from typing import Final
 
 import msgspec
 
-from comitia.kernel import Evidence, NodeId
+from comitia.kernel import Evidence, NodeId, Slot
 from comitia.protocols.pbft.keys import Keys, statement
 from comitia.protocols.pbft.messages import (
     Attestation,
     Checkpoint,
     Statement,
 )
-from comitia.protocols.pbft.state import max_faulty
+from comitia.protocols.pbft.state import FALSE_RESULTS, max_faulty
 
 EQUIVOCATION: Final = "equivocation"
-FALSE_STATE: Final = "false-state"
-FALSE_REPLY: Final = "false-reply"
+FALSE_STATE, FALSE_REPLY = FALSE_RESULTS
 FALSE_CHECKPOINT: Final = "false-checkpoint"
 
 DESCRIPTIONS: Final = {
@@ -77,6 +76,8 @@ class Verifier:
     members: Collection[NodeId]
     cluster: str
     epoch: int = 0
+    dismissed: tuple[tuple[NodeId, Slot], ...] = ()
+    """For some replicas, the slot up to which the owners have excused their results."""
 
     def proves(self, evidence: Evidence) -> bool:
         """Does the proof in `evidence` convict its `replica` of its `kind` of misbehaviour?
@@ -105,11 +106,22 @@ class Verifier:
         if not isinstance(accused, Attestation | Checkpoint):
             # Correct replicas do vote against each other, if the primary has deceived them.
             return None if other_signers else EQUIVOCATION
+        if isinstance(accused, Attestation) and (excused := self.excused_until(accused.replica)):
+            # The witnesses date the result, since the accused could sign any slot.
+            other_signers -= {
+                each.replica
+                for each in witnesses
+                if isinstance(each, Attestation) and each.slot <= excused
+            }
         if len(other_signers) <= max_faulty(len(self.members)):
             return None
         if isinstance(accused, Checkpoint):
             return FALSE_CHECKPOINT
         return FALSE_STATE if accused.topic == "state" else FALSE_REPLY
+
+    def excused_until(self, replica: NodeId) -> Slot:
+        """Return the slot up to which no state or reply of `replica` counts as false, or 0."""
+        return dict(self.dismissed).get(replica, 0)
 
     def is_signed(self, message: Statement) -> bool:
         """Is `message` of a normal size, and signed by the member that it names?"""

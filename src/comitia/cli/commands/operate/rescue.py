@@ -72,7 +72,8 @@ def command(
 
     check_empty(data)
     log_errors_only()
-    scratch, load_class = data.absolute().parent, partial(replicated_class, object_class)
+    scratch = data.absolute().parent
+    load_class = partial(replicated_class, object_class, data=folders[0])
     with read_surviving_data(folders, scratch, protocol_named, load_class, without) as surviving:
         click.echo("\n".join(surviving.lines()))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)

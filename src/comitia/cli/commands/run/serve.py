@@ -85,10 +85,21 @@ def command(path: Path | None, byzantine: str, **flags: Any) -> None:
     except (ConfigError, Unprotected) as error:
         print_warnings(*warnings)  # a misspelt variable may be the cause
         raise click.UsageError(str(error)) from error
-    make_object = replicated_class(config.object, protocol)
+    data = Path(config.data)
+    make_object = replicated_class(config.object, protocol, data=data)
+    kept_code = None
+    if make_object is not None:
+        from comitia.bft.objects.code import CodeDirectory
+
+        kept_code = CodeDirectory(data)
     try:
         adapted, make_server = server_factory(
-            protocol, config.reads, config.timeout_ms, make_object, served=served
+            protocol,
+            config.reads,
+            config.timeout_ms,
+            make_object,
+            served=served,
+            kept_code=kept_code,
         )
     except LookupError as error:
         raise click.UsageError(str(error)) from error

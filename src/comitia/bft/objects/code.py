@@ -1,0 +1,216 @@
+"""The versions of its class that a replica has: the installed one, and copies of earlier ones."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+from functools import cache, cached_property
+from pathlib import Path
+from typing import Any, Protocol
+
+import msgspec
+
+from comitia.bft.messages import digest
+from comitia.bft.objects.classes import KnownClasses
+from comitia.bft.objects.environment import environment
+from comitia.bft.objects.program import Program, Source, imported, program_of
+from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
+from comitia.bft.objects.state import ReleasedStateSerializer, StateSerializer
+from comitia.embedded.code_dependencies import dependencies
+from comitia.embedded.code_digest import PYTHON
+from comitia.embedded.decorators import replicated_methods
+from comitia.embedded.determinism import ExecutionContext
+from comitia.embedded.errors import NotDeterministic
+from comitia.embedded.lifecycle import check_class
+from comitia.embedded.machine import MAX_BYTES, OutdatedCode
+from comitia.embedded.serialization import SerializationError
+from comitia.embedded.upgrades import attribute_names, missing_attributes, run_upgrade
+from comitia.errors import Error
+from comitia.kernel import DecodeError
+from comitia.node.storage import datadir
+from comitia.node.tls.keyring import write_atomically
+from comitia.system import seams
+from comitia.system.logging import Logger
+
+FIRST = "first"
+"""Names the code with which the replica executed its log before the cluster agreed on any."""
+
+log = Logger("comitia.object")
+
+
+class UnfitCode(Error, ValueError):
+    """The new code cannot take the object over; the text says why."""
+
+
+class Code:
+    """One version of the class, ready to save, load and upgrade objects."""
+
+    def __init__(self, program: Program) -> None:
+        """Raises TypeError if the class cannot be replicated."""
+        program.activate()
+        self.program, self.digest, self.activate = program, program.digest, program.activate
+        self.kind: type = program.make if isinstance(program.make, type) else type(self.construct())
+        check_class(self.kind)
+        version = getattr(self.kind, "version", 1)
+        self.version = version if type(version) is int else 1
+        self.classes = KnownClasses(self.kind)
+        self.serializer = StateSerializer(self.kind, self.classes.all)
+        self.released_serializer = ReleasedStateSerializer(self.kind, self.classes.all)
+        self.format = _format_of(program, self.kind, self.version)
+        """Replicas compare their results only if this is equal."""
+
+    def construct(self) -> Any:
+        """Return a new object."""
+        self.activate()
+        with ExecutionContext(0, 0):
+            return self.program.make()
+
+    @cached_property
+    def initial(self) -> bytes:
+        """The bytes of a new object.  Raises TypeError and NotDeterministic."""
+        initial, name = self.serializer.save(self.construct()), self.kind.__name__
+        if len(initial) > MAX_BYTES:
+            raise TypeError(f"a new {name} may have at most {MAX_BYTES:,} bytes")
+        if self.serializer.save(self.construct()) != initial:
+            raise NotDeterministic(
+                f"{name}.__init__ is not deterministic: it made two different objects; set such "
+                "attributes in a command, with comitia.now() or comitia.random()"
+            )
+        return initial
+
+    def converted(self, data: bytes, version: int, time_ms: int, number: int) -> bytes:
+        """Load the object that `version` has saved as `data`, upgrade it, and save it again.
+
+        Raises UnfitCode.
+        """
+        self.activate()
+        if self.version < version:
+            raise UnfitCode(f"it has version {self.version}, and the object has version {version}")
+        try:
+            with ExecutionContext(time_ms, number):  # for the defaults of new fields
+                instance = self.serializer.load(data)
+            if self.version > version and hasattr(instance, "upgrade"):
+                context = ExecutionContext(time_ms, number, "", instance, self.version)
+                with stack_budget(METHOD_FRAMES), context:
+                    if failure := run_upgrade(instance, version):
+                        raise UnfitCode(failure)
+            return self.serializer.save_checked(instance)
+        except (DecodeError, SerializationError) as error:
+            raise UnfitCode(str(error)) from error
+
+    def missing_attributes(self, data: bytes) -> list[str]:
+        """Return a message for each attribute of a new object that the one in `data` lacks."""
+        declared = attribute_names(self.construct())
+        return missing_attributes(self.serializer.load(data), declared)
+
+
+@cache
+def _format_of(program: Program, kind: type, version: int) -> str:
+    """Hash what equal source leaves open: computed constants, libraries, and the environment."""
+    if seams.simulator is not None:  # one seed sends the same bytes with every installation
+        return program.digest[:8]
+    bodies = [body for each in replicated_methods(kind).values() for _, body in each.bodies]
+    behaviour = [dependencies(kind, body, version).digest for body in bodies]
+    modules = (getattr(sys.modules.get(name), "__dict__", {}) for name in program.source.libraries)
+    libraries = [str(module.get("__version__", "")) for module in modules]
+    parts = program.digest, behaviour, [*filter(None, libraries)], PYTHON, environment.describe()
+    return digest(msgspec.msgpack.encode(parts)).hex()[:8]
+
+
+class KeptCode(Protocol):
+    """Texts by name, which outlast a restart of the replica.  The simulator passes a dict."""
+
+    def get(self, name: str, /) -> str | None:
+        """Return the text, or None."""
+
+    def __setitem__(self, name: str, text: str, /) -> None: ...
+
+
+class CodeDirectory:
+    """`KeptCode` in a replica's data directory."""
+
+    def __init__(self, data: Path) -> None:
+        self._path = data / datadir.CODE
+
+    def get(self, name: str) -> str | None:
+        """Return the text of a file, or None."""
+        file = self._path / name
+        return file.read_text("utf-8", "replace") if name.isalnum() and file.is_file() else None
+
+    def __setitem__(self, name: str, text: str) -> None:
+        self._path.mkdir(0o750, exist_ok=True)
+        write_atomically(self._path / name, text, 0o640)
+
+
+class CodeStore:
+    """Finds code by its digest.  It has only what this replica's owner has ever started it with."""
+
+    def __init__(self, make: Callable[[], Any] | Program, kept: KeptCode | None = None) -> None:
+        self.installed = Code(make if isinstance(make, Program) else program_of(make))
+        self._kept: KeptCode = {} if kept is None else kept
+        self._loaded = {self.installed.program: self.installed}
+        self.has_agreed = self._kept.get(FIRST) is not None
+        """Whether this replica has ever seen its cluster agree on code."""
+
+    def keep_installed(self) -> bool:
+        """Store a copy of the installed code, which a later start may need; False if that fails."""
+        if not (name := self.installed.digest) or self._kept_source(name) is not None:
+            return True
+        source = msgspec.to_builtins(self.installed.program.source)
+        return self._keep(name, json.dumps(source))  # ASCII, whatever the locale
+
+    def record_agreement(self) -> None:
+        """Remember which code has executed the log up to here."""
+        if not self.has_agreed:
+            self.has_agreed = self.keep_installed() and self._keep(FIRST, self.installed.digest)
+
+    def _keep(self, name: str, text: str) -> bool:
+        try:
+            self._kept[name] = text
+        except OSError as error:  # a replica with a full disk must go on
+            log.error("the code is not copied: do not replace it yet", error=str(error))
+            return False
+        return True
+
+    def has(self, name: str) -> bool:
+        """Return whether the code with the digest `name` is here."""
+        return self._source(name) is not None
+
+    def get(self, name: str, common: bool = True) -> Code | None:
+        """Return the code with the digest `name`, or None.  Raises OutdatedCode."""
+        if (source := self._source(name)) is None:
+            return None
+        environment.use(common)
+        if name == self.installed.digest and (
+            self.installed.program.is_common == environment.is_common
+        ):
+            return self.installed
+        try:
+            program = imported(source, common)
+            if program not in self._loaded:
+                self._loaded[program] = Code(program)
+        except Exception as error:
+            raise OutdatedCode(
+                f"the copy of the code {name} cannot be imported beside the installed code: "
+                f"{type(error).__name__}: {error}; start this replica with that code and its "
+                "libraries"
+            ) from error
+        return self._loaded[program]
+
+    def before_agreement(self) -> Code:
+        """Return the code for the part of the log in which the cluster has agreed on none."""
+        first = self._kept.get(FIRST) or self.installed.digest
+        return self.get(first, common=False) or self.installed
+
+    def _source(self, name: str) -> Source | None:
+        if name and name == self.installed.digest:
+            return self.installed.program.source
+        return self._kept_source(name)
+
+    def _kept_source(self, name: str) -> Source | None:
+        try:
+            source = msgspec.json.decode(self._kept.get(name) or "", type=Source)
+        except msgspec.MsgspecError:  # missing or damaged
+            return None
+        return source if source.digest() == name else None

@@ -1,0 +1,77 @@
+"""Keeps the differences between correct replicas from becoming evidence, and ends them.
+
+A replica signs its results together with a *format*, and is compared only with replicas of the same
+one.  The format names its code and its environment.  It also names any recent event at which
+correct replicas may differ, such as a lack of memory, until others have certified a later snapshot
+of this replica.  If they certify another snapshot instead, this replica fetches theirs.
+
+A liar gains nothing by signing another format, because it could as well leave its lies unsigned.
+"""
+
+from __future__ import annotations
+
+from comitia.bft.objects.machine import BftObjectMachine
+from comitia.kernel import Request, Slot
+from comitia.node.application_interface import HostAPI
+from comitia.node.clocks import elapsed_ms
+from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.messages import FetchState
+
+POLL_MS = 500
+FETCH_REST_MS = 5000
+"""The least time between two fetches, which a liar could otherwise cause all the time."""
+IDLE_FETCH_MS = 600_000
+"""A replica without the code in force fetches a snapshot this often, to cut its log."""
+
+
+class HonestDifferences:
+    """Names one replica's format, and decides when it needs the state of the others."""
+
+    def __init__(self, machine: BftObjectMachine) -> None:
+        self._machine = machine
+        self._earlier_format = ""
+        self._doubt_slot: Slot = 0
+        self._next_poll_ms = self._idle_until_ms = 0
+
+    def format(self, replica: PbftReplica) -> str:
+        """Return what this replica's results depend on, besides the log and Comitia's build."""
+        machine = self._machine
+        if replica.snapshot < self._doubt_slot:
+            return f" {machine.code.format} after {self._earlier_format}"
+        # A reply is signed before `on_doubt` hears of its slot.
+        return f" {machine.code.format}" + " after this request" * machine.may_differ
+
+    def on_doubt(self, slot: Slot, earlier_format: str, snapshot: Slot) -> None:
+        """Note that replicas may differ after `slot`, before which the code had `earlier_format`.
+
+        `snapshot` is the slot of this replica's certified snapshot.
+        """
+        if snapshot >= self._doubt_slot:
+            self._earlier_format = earlier_format
+        self._machine.may_differ, self._doubt_slot = False, slot
+
+    def expect_switch(self) -> None:
+        """Note that the others may move to code that this replica has."""
+        self._idle_until_ms = 0
+
+    def requests(self, host: HostAPI, replica: PbftReplica) -> list[Request]:
+        """Return the request for a snapshot, if f + 1 others have a better one."""
+        now_ms = elapsed_ms()
+        if now_ms < self._next_poll_ms or replica.awaits_repair:
+            return []
+        self._next_poll_ms = now_ms + POLL_MS
+        later = replica.signers_of_later_snapshots()
+        if self._machine.missing_code:
+            rivals = [*later.values()] if now_ms >= self._idle_until_ms else []
+        elif replica.unproved_snapshot is not None:
+            rivals = [  # another build may write the same state in other bytes
+                [id for id in signers if host.peers.has_same(id, "options.state_format")]
+                for (sequence, _), signers in later.items()
+                if sequence == replica.unproved_snapshot[0].sequence
+            ]
+        else:
+            return []
+        if all(len(signers) <= replica.faults for signers in rivals):
+            return []
+        self._next_poll_ms, self._idle_until_ms = now_ms + FETCH_REST_MS, now_ms + IDLE_FETCH_MS
+        return [FetchState()]

@@ -1,0 +1,296 @@
+"""Replicas move their object to new code at one slot, whatever they have installed meanwhile."""
+
+import importlib
+import os
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+from msgspec.msgpack import encode
+
+import comitia
+from comitia.bft.objects.client import ClientCodec, interpret
+from comitia.bft.objects.code import CodeDirectory, CodeStore
+from comitia.bft.objects.honest_differences import HonestDifferences
+from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine, vote_for
+from comitia.bft.objects.program import program_of
+from comitia.node.application_interface import UnsavableState
+
+MEMBERS = (1, 2, 3, 4)
+FIRST = """
+import enum
+from dataclasses import dataclass, field
+from uuid import uuid4
+import comitia
+
+PLANS = {"basic": [1]}
+
+class Size(enum.Enum):
+    SMALL = 1
+
+@dataclass
+class Order:
+    item: str
+
+class App:
+    def __init__(self):
+        self.orders = []
+
+    @comitia.command
+    def place(self, order: Order, size: Size = Size.SMALL) -> str:
+        from switched_texts import GREETING
+        self.orders.append(order)
+        return f"{GREETING} {self.orders}"
+
+    @comitia.command
+    def misuse(self, how: str) -> None:
+        if how == "recursion":
+            self.misuse(how)
+        self.orders.append(PLANS["basic"] if how == "constant" else {}.keys())
+"""
+SECOND = (
+    FIRST.replace("    item: str\n", '    item: str\n    remark: str = "none"\n')
+    .replace("SMALL = 1", "SMALL, LARGE = 1, 2")
+    .replace("class App:\n", "class App:\n    version = 2\n")
+)
+
+
+@pytest.fixture
+def install(tmp_path, monkeypatch):
+    """Return a function that writes the program over its earlier version, and imports it."""
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path])
+
+    def forget():
+        for name in ("switched_app", "switched_texts"):
+            sys.modules.pop(name, None)
+
+    def install(source, greeting="helo"):
+        (tmp_path / "switched_app.py").write_text(source)
+        (tmp_path / "switched_texts.py").write_text(f"GREETING = {greeting!r}")
+        forget()
+        importlib.invalidate_caches()
+        app = importlib.import_module("switched_app")
+        app.digest, app.codec = program_of(app.App).digest, ClientCodec(app.App)
+        return app
+
+    yield install
+    forget()
+
+
+def replica(app, kept=None):
+    store = CodeStore(app.App, kept)
+    store.keep_installed()
+    return BftObjectMachine(store)
+
+
+def founded(app, kept=None):
+    machine = replica(app, kept)
+    vote(machine, app, (1, 2, 3), machine.initial)
+    return machine
+
+
+def vote(machine, app, voters=MEMBERS, initial=b""):
+    for id in voters:
+        version = getattr(app.App, "version", 1)
+        machine.count_vote(id, version, vote_for(app.digest, initial), MEMBERS)
+
+
+def call(machine, client, method, *args):
+    (answer,) = machine.apply([[f".{method}".encode(), client.codec.pack(args), b"\xc0"]], 5, -1)
+    reply = interpret(method, answer)
+    value = reply if isinstance(reply, Exception) else client.codec.unpack(reply[1:])
+    if isinstance(value, Exception):
+        raise value
+    return value
+
+
+def restarted(machine, app, kept=None):
+    other = replica(app, kept)
+    other.restore(machine.snapshot())
+    return other
+
+
+def test_a_replica_runs_its_copy_of_the_old_code_until_all_have_the_new(install, tmp_path):
+    kept, old = CodeDirectory(tmp_path), install(FIRST)
+    before = founded(old, kept)
+    new = install(SECOND, "hello")
+    importlib.import_module("comitia.bft.objects.program")._imports.clear()  # a new process
+    machine = restarted(before, new, kept)
+    vote(machine, new, (1, 2, 3))
+    assert call(machine, old, "place", old.Order("a")) == "helo [Order(item='a')]"
+    with pytest.raises(TypeError, match="other classes or fields"):
+        call(machine, new, "place", new.Order("b"))
+    vote(machine, new, (4,))
+    assert (machine.header.code, machine.header.version) == (new.digest, 2)
+    call(machine, new, "place", new.Order("b", "new"), new.Size.LARGE)
+    assert call(machine, old, "place", old.Order("c")) == (
+        "hello [Order(item='a', remark='none'), Order(item='b', remark='new'), "
+        "Order(item='c', remark='none')]"
+    )
+    assert restarted(machine, new).digest() == machine.digest()
+
+
+def test_the_digest_covers_helpers_and_not_line_ends(install):
+    digest = install(FIRST).digest
+    assert install(FIRST.replace("\n", "\r\n")).digest == digest != install(FIRST, "hello").digest
+
+
+def test_a_liar_and_one_owner_cannot_choose_the_first_code(install):
+    app = install(FIRST)
+    machine = replica(app)
+    vote(machine, app, (1, 2), machine.initial)
+    assert machine.header.version == 0
+
+
+def test_a_replica_without_the_code_in_force_saves_nothing_until_it_has_it(install):
+    old = install(FIRST)
+    lagging, new = founded(old), install(SECOND)
+    lagging.switch(new.digest)
+    assert lagging.missing_code == new.digest and "lacks it" in lagging.rehearse(new.digest)
+    with pytest.raises(OSError, match="lacks the code"):
+        lagging.snapshot()
+    assert restarted(founded(new), old).missing_code == new.digest
+    lagging.restore(founded(old).snapshot())
+    assert not lagging.missing_code and call(lagging, old, "place", old.Order("a"))
+
+
+UPGRADE = "    def upgrade(self, old):\n        self.orders.clear()\n        1 / 0\n"
+RANDOM = SECOND.replace('str = "none"', "str = field(default_factory=uuid4)")
+
+
+@pytest.mark.parametrize(
+    ("source", "cause"),
+    [
+        (SECOND + UPGRADE, "ZeroDivisionError"),
+        (SECOND.replace("Order", "Purchase"), "':Order' is not among"),
+    ],
+    ids=["upgrade", "class"],
+)
+def test_unfit_code_is_named_and_leaves_the_object_as_it_was(install, source, cause):
+    kept, old = {}, install(FIRST)
+    before = founded(old, kept)
+    call(before, old, "place", old.Order("a"))
+    new = install(source)
+    machine = restarted(before, new, kept)
+    assert cause in machine.rehearse(new.digest)
+    machine.switch(new.digest)
+    assert cause in machine.failed_switch and machine.header.code == old.digest
+    assert call(machine, old, "place", old.Order("b")).count("Order") == 2
+
+
+def test_the_version_never_goes_back(install):
+    kept = {}
+    machine = restarted(founded(install(SECOND), kept), old := install(FIRST), kept)
+    assert "the object has version 2" in machine.rehearse(old.digest)
+
+
+def test_a_random_default_is_found_in_the_rehearsal_and_no_client_can_trigger_it(install):
+    kept, old = {}, install(FIRST)
+    before = founded(old, kept)
+    call(before, old, "place", old.Order("a"))
+    new = install(RANDOM)
+    assert "not deterministic" in restarted(before, new, kept).rehearse(new.digest)
+    with pytest.raises(TypeError, match="other classes or fields"):
+        call(founded(new), old, "place", old.Order("a"))
+
+
+def test_an_object_that_cannot_be_saved_serves_on_and_new_code_can_repair_it(install, monkeypatch):
+    monkeypatch.setattr("comitia.bft.objects.machine.AUDITED_FIRST", 0)
+    kept, old = {}, install(FIRST)
+    before = founded(old, kept)
+    plain = install(SECOND)
+    replica(plain, kept)
+    new = install(SECOND + "    def __repair__(self):\n        del self.orders[0]\n")
+    machine = restarted(before, new, kept)
+    call(machine, old, "misuse", "keys")
+    with pytest.raises(UnsavableState, match=r"App\.orders"):
+        machine.snapshot()
+    assert call(machine, old, "place", old.Order("a"))
+    assert "__repair__" in machine.rehearse(plain.digest) and not machine.rehearse(new.digest)
+    machine.switch(new.digest)
+    assert restarted(machine, new).object.orders == [new.Order("a")]
+
+
+def test_a_restored_cluster_waits_until_a_quorum_has_equal_code(install):
+    old, tool = install(FIRST), OpaqueObjectMachine()
+    before = founded(old)
+    call(before, old, "place", old.Order("a"))
+    tool.restore(before.snapshot())
+    tool.resume()
+    new = install(SECOND)
+    machine = restarted(tool, new)
+    vote(machine, new, (1, 2))
+    assert machine.digest() == restarted(machine, new).digest()
+    with pytest.raises(comitia.NotExecuted, match="restored cluster"):
+        call(machine, new, "place", new.Order("b"))
+    vote(machine, new, (3,))
+    assert machine.object.orders == [new.Order("a")]
+
+
+def test_a_released_cluster_keeps_its_header_until_all_replicas_can_switch(install):
+    kept, old = {}, install(FIRST)
+    machine = replica(old, kept)
+    for id in (1, 2):
+        machine.count_vote(id, 1, machine.initial, MEMBERS)
+    machine.feature_level = lambda: 4
+    vote(machine, old)
+    released = list(machine.snapshot())
+    assert encode("code") not in released[0]
+    machine.feature_level = lambda: 5
+    vote(machine, old, (1,))
+    assert machine.header.code == old.digest and machine.may_differ
+    replaying = replica(install(SECOND, "hello"), kept)
+    replaying.restore(released)
+    assert call(replaying, old, "place", old.Order("a")) == "helo [Order(item='a')]"
+
+
+def test_a_stored_constant_is_named(install):
+    app = install(FIRST)
+    machine = founded(app)
+    call(machine, app, "misuse", "constant")
+    with pytest.raises(comitia.NotDeterministic, match=r"constant PLANS.*store a copy"):
+        call(machine, app, "misuse", "constant")
+
+
+def test_a_replica_that_ran_out_of_stack_is_not_compared_until_it_is_certified(install):
+    app = install(FIRST)
+    machine, node = founded(app), SimpleNamespace(snapshot=0)
+    differences = HonestDifferences(machine)
+    usual = differences.format(node)
+    with pytest.raises(RecursionError):
+        call(machine, app, "misuse", "recursion")
+    assert differences.format(node) != usual
+    differences.on_doubt(7, machine.code.format, 0)
+    assert differences.format(SimpleNamespace(snapshot=6)) != usual
+    assert differences.format(SimpleNamespace(snapshot=7)) == usual
+
+
+PROBE = """
+import sys, time
+from pathlib import Path
+from comitia.bft.objects.environment import environment, prepare_process
+prepare_process(Path(sys.argv[1]))
+print(hash("a"), time.localtime(0).tm_hour)
+environment.use(common=True)
+print(time.localtime(0).tm_hour)
+"""
+
+
+@pytest.mark.slow
+def test_only_the_data_of_a_released_version_keep_their_zone_and_seed(tmp_path):
+    def probe(seed):
+        variables = os.environ | {"TZ": "JST-9", "PYTHONHASHSEED": seed}
+        words = [sys.executable, "-c", PROBE, tmp_path]
+        return subprocess.check_output(words, env=variables, text=True).split()
+
+    def hashed(seed):
+        words = [sys.executable, "-Sc", "print(hash('a'))"]
+        return subprocess.check_output(words, env={"PYTHONHASHSEED": seed}, text=True).strip()
+
+    assert probe("7") == [hashed("0"), "0", "0"]
+    (tmp_path / "object").write_text("app:App")
+    assert probe("7") == [hashed("7"), "9", "0"]
+    assert (tmp_path / "code" / "hash-seed").read_text() == "7"
