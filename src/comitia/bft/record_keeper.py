@@ -7,6 +7,7 @@ host takes the certificates from the record too.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Protocol
 
 import msgspec
 
@@ -25,11 +26,22 @@ RECORD_LEVEL = 5
 """The feature level from which all replicas know records."""
 
 
+class CodeRunner(Protocol):
+    """The replica's service, which documents these members."""
+
+    @property
+    def code_in_force(self) -> str: ...
+
+    def objection_to_code(self, name: str) -> str: ...
+
+
 class RecordKeeper(Agreement):
     """Checks the decisions of one replica's owner, and makes the host follow the record."""
 
-    def __init__(self, host: HostAPI, node: PbftReplica, machine: StateMachine) -> None:
-        self._host, self._node, self._machine = host, node, machine
+    def __init__(
+        self, host: HostAPI, node: PbftReplica, machine: StateMachine, runner: CodeRunner
+    ) -> None:
+        self._host, self._node, self._machine, self._runner = host, node, machine, runner
         self._followed: tuple[int, int, bool] | None = None
 
     def report(self) -> RecordReport:
@@ -43,6 +55,10 @@ class RecordKeeper(Agreement):
                 raise ValueError(
                     f"a record needs feature level {RECORD_LEVEL}: upgrade and start all replicas"
                 )
+            if change.code and (objection := self._runner.objection_to_code(change.code)):
+                raise ValueError(f"the code {change.code} is not approved: {objection}")
+            if record is None and not change.code:
+                change = msgspec.structs.replace(change, code=self._runner.code_in_force)
             for each in change.add:
                 _check_certificate(each)
                 if record and each.id > 0 and each.id not in record.replicas and not each.address:

@@ -164,6 +164,11 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         """Whether the state follows the log.  If not, this replica only helps to order requests."""
         return True
 
+    @property
+    def code_in_force(self) -> str:
+        """The digest of the code on which the replicas have agreed, or ""."""
+        return ""
+
     def objection_to_code(self, name: str) -> str:
         """Return why this replica's owner must not approve the code `name`, or ""."""
         return "these replicas run no object"
@@ -208,7 +213,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         self._refuse_own_writes()
         node = host.node
         if isinstance(node, PbftReplica):
-            self.agreement = self._keeper = RecordKeeper(host, node, self.machine)
+            self.agreement = self._keeper = RecordKeeper(host, node, self.machine, self)
         if isinstance(node, PbftReplica) and node.permits is is_authorized:
             self._voter = ReplicaVoter(host, node, self.machine)
             self._certifier = LevelCertifier(host, node, self.machine)

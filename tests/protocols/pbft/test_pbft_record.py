@@ -21,6 +21,7 @@ from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.membership import encode_wish
 from comitia.protocols.pbft.messages import (
     ClientRequest,
+    Dispute,
     Executed,
     PrePrepare,
     Proposal,
@@ -240,3 +241,28 @@ def test_without_a_record_a_key_that_no_quorum_has_causes_no_view_change(holders
     cluster.wait(100)
     cluster.send(request)
     assert cluster.executed(1) == [b"x"]
+
+
+def test_a_quorum_dismisses_earlier_false_results_and_no_later_ones():
+    world = Consortium(audit_ms=60_000)
+    world.promises = [each for each in world.promises if "Framed" not in type(each).__name__]
+
+    def signed_reply(id, result, slot):
+        return world.nodes[id].attest("reply", slot, "request", result)
+
+    def dispute(claimed_slot, slot):
+        witnesses = [signed_reply(id, b"true", slot) for id in (1, 3)]
+        return Dispute((signed_reply(2, b"false", claimed_slot), *witnesses))
+
+    old = dispute(1, 1)
+    world.ask(3, old)
+    world.approve(Change(dismiss=(2,)), 1, 2)
+    assert 2 in world.nodes[3].suspects
+    world.approve(Change(dismiss=(2,)), 3)
+    later = world.nodes[3].record.slot + 1
+    world.restart(3)
+    world.ask(3, old)
+    world.ask(3, Dispute((old.attestations[0], *dispute(1, later).attestations[1:])))
+    assert not world.nodes[3].current_evidence
+    world.ask(3, dispute(1, later))  # the liar dates its lie back
+    assert 2 in world.nodes[3].suspects

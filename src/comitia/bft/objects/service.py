@@ -141,10 +141,14 @@ class ObjectService(ReplicaService):
     def executes(self) -> bool:
         return not self._object.missing_code
 
+    @property
+    def code_in_force(self) -> str:
+        return self._object.header.code or ""
+
     def status_facts(self) -> Mapping[str, str]:
         machine, installed = self._object, self._store.installed.digest
         facts = {
-            "code": machine.header.code or "",
+            "code": self.code_in_force,
             "code_installed": installed,
             "code_recorded": self._recorded_code if self.member else "",
             "code_format": machine.code.format if self.executes else "missing",
@@ -156,7 +160,7 @@ class ObjectService(ReplicaService):
 
     def objection_to_code(self, name: str) -> str:
         if not self._object.may_switch:
-            return "the replicas have not agreed on the initial object"
+            return "the object has not begun, or a replica runs an earlier version of Comitia"
         if name == self._store.installed.digest and not self._store.keep_installed():
             return "this replica cannot store a copy of it: see its log"
         return self._object.rehearse(name)
