@@ -99,6 +99,11 @@ def test_strict_turns_a_note_into_a_failure(run):
     assert run("--strict", "--depth", "1").exit_code == 3
 
 
+def test_strict_accepts_a_choice_that_is_not_unique(run):
+    result = run("--invariant", 'x < 99 /\\ "c" # CHOOSE s \\in {"a", "b"} : TRUE', "--strict")
+    assert result.exit_code == 0 and "note: a CHOOSE is not unique" in result.output
+
+
 def counter(strict: bool = False) -> System:
     return System([0] if strict else [0, 1], lambda n: [("stay", n)])
 

@@ -21,6 +21,43 @@ def test_a_formula_that_holds_for_a_doubtful_reason_gets_a_note(spec, formula, s
     assert [note in each for each in report.cautions] == [True]
 
 
+@pytest.mark.parametrize(
+    ("choice", "is_open"),
+    [
+        ("r \\in [n : 1..3] : r.n > x", True),
+        ('s \\in {"a", "b"} : x < 3', True),
+        ("r \\in [n : 0..3] : r.n = x", False),
+        ("n \\in 1..5 : n > x", False),
+        ("s \\in {<<x, 1>>, <<x, 1, 2>>} : s[4 - Len(s) * Len(s) + 2] = 1", False),
+    ],
+)
+def test_a_choice_that_tlc_may_make_differently_gets_a_note(spec, choice, is_open):
+    report = spec(f"{CYCLE}F == LET c == CHOOSE {choice} IN c = c", "INVARIANT F").check()
+    assert report.outcome == "holds"
+    assert ["CHOOSE is not unique" in each for each in report.cautions] == [True] * is_open
+
+
+def test_the_search_for_another_choice_repeats_no_effect(spec, capsys):
+    spec(f'{CYCLE}ASSUME "a" = CHOOSE s \\in {{"a", "b"}} : PrintT(s)').check()
+    assert capsys.readouterr().out.split() == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("after", "notes"),
+    [
+        ("fair process Q \\in 2..3 begin B: assert FALSE; end process;", 1),
+        ("process (Q = 2) { B: skip }", 1),
+        ("The process P ends at once.", 0),
+    ],
+)
+def test_a_process_after_the_end_of_the_algorithm_gets_a_note(spec, after, notes):
+    body = f"(* --algorithm A process P = 1 begin A: skip; end process; end algorithm;\n{after} *)"
+    cautions = spec(f'{body}\nInv == pc[1] \\in {{"A", "Done"}}', "INVARIANT Inv").check().cautions
+    assert ["line 4, is not checked: it stands after" in each for each in cautions] == [
+        True
+    ] * notes
+
+
 def test_processes_with_the_same_identifier_get_a_note(spec):
     body = """CONSTANT Id
 (* --algorithm A

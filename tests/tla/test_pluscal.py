@@ -125,6 +125,13 @@ def test_bullets_stay_below_each_other_when_names_grow(spec: Make) -> None:
     assert ends(spec(text), "out") == {True}
 
 
+@pytest.mark.parametrize("body", ["a: M(2); b: M(3)", "M(2); M(3)"])
+def test_a_loop_in_a_macro_takes_the_label_of_the_call(spec: Make, body: str) -> None:
+    macro = "macro M(most) { while (x < most) { x := x + 1 } }"
+    report = spec(braces(f"variable x = 0; {macro} {{ {body} }}")).check()
+    assert (report.outcome, report.states) == ("holds", 6)
+
+
 def test_a_macro_takes_expressions_and_parts_of_variables(spec: Make) -> None:
     text = """variable r = [a |-> <<0, 0>>, n |-> 0];
     macro Double(to, n) { to := n * 2 }
@@ -246,6 +253,7 @@ def test_the_option_label_adds_what_is_missing(spec: Make) -> None:
         ("{ a: with (i = 1) { x := 1;\nx := 2 } }", "which a with cannot hold"),
         ("macro M() {\nb: skip } { a: M() }", "a macro cannot hold a label"),
         ("macro M() { x := 1 } { a: M();\nM() }", "this macro in line 3 needs a label"),
+        ("macro M() { while (x < 1) x := 1 } { a: skip;\nM() }", "a label: it is a while"),
         ("macro M() {\nM() } { a: M() }", "calls itself"),
         ("macro M(v) { v := 1 } { a: M(\nx + 1) }", "must be a variable"),
         ("macro M(v) { skip } { a:\nM() }", "M takes 1 argument, not 0"),

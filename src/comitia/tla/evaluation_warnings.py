@@ -9,10 +9,14 @@ from typing import ClassVar
 
 from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
+OPEN_CHOICE = "a CHOOSE is not unique"
+"""Begins the only note that `--strict` accepts: TLA+ allows each of the values."""
+
 
 class NoteTopic(Enum):
     """The kind of an evaluation warning.  A report includes at most one warning of each kind."""
 
+    CHOOSE = auto()
     EXCEPT = auto()
     RANDOM = auto()
     TEXT = auto()
@@ -24,6 +28,11 @@ class Notes(dict[NoteTopic, str]):
 
     now: ClassVar[Notes | None] = None
     """The notes of the specification that is being loaded or searched."""
+
+
+def lacks_note(topic: NoteTopic) -> bool:
+    """Return whether a warning of the kind `topic` would be recorded."""
+    return Notes.now is not None and topic not in Notes.now
 
 
 def note(topic: NoteTopic, text: Callable[[], str]) -> None:

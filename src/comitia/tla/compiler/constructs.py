@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from comitia.tla import values as v
-from comitia.tla.compiler.analysis import REGISTERS
+from comitia.tla.compiler.analysis import IMPURE, REGISTERS
 from comitia.tla.compiler.environment import NEXT, Environment, StateAccess
 from comitia.tla.compiler.generated_code import SMALL_SET
 from comitia.tla.compiler.python_ast import (
@@ -99,7 +99,9 @@ def choose(compiler: Compiler, node: s.Choose, env: Environment) -> ast.expr:
         return call("beyond", const(UNBOUNDED_CHOOSE))
     bound = [s.Bound([node.pattern], node.over)]
     over, rule = compiler.rule(bound, node.body, env, env)
-    return call("choose", over, rule)
+    has_effects = compiler.analysis.dependencies(node, env.scope) & IMPURE
+    where = "" if has_effects else f"{node.place.file}, line {node.place.line}"
+    return call("choose", over, rule, const(where))
 
 
 def set_of(compiler: Compiler, node: s.SetOf, env: Environment) -> ast.expr:

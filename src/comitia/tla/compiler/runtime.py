@@ -8,10 +8,13 @@ from typing import Any
 
 from comitia.tla import set_operators, strict_equality
 from comitia.tla import values as v
+from comitia.tla.evaluation_warnings import OPEN_CHOICE, NoteTopic, lacks_note, note
 from comitia.tla.stdlib.standard import at_level
 
 MAX_EAGER_DOMAIN = 1 << 16
 """A function with a larger domain computes its values on demand."""
+PLAIN_CHOICES = (int, v.Truth, v.ModelValue)
+"""These get no note: TLC also takes the least number, and model values are interchangeable."""
 
 
 class Unbound:
@@ -44,12 +47,35 @@ class Lazy:
         return self._value
 
 
-def choose(values: Any, test: Callable[[Any], Any]) -> Any:
-    """Evaluate `CHOOSE x \\in values : test(x)`.  Equal sets give the same element."""
-    for item in v.ordered(values):
+def choose(values: Any, test: Callable[[Any], Any], where: str) -> Any:
+    """Evaluate `CHOOSE x \\in values : test(x)`.  Equal sets give the same element.
+
+    If `where` names the place of the expression, a note tells of a second value that fits.
+    """
+    items = iter(v.ordered(values))
+    for item in items:
         if v.true(test(item)):
+            if where and not isinstance(item, PLAIN_CHOICES) and lacks_note(NoteTopic.CHOOSE):
+                _note_another_choice(item, items, test, where)
             return item
     return v.no_value(f"CHOOSE finds nothing in {v.show(values)}")
+
+
+def _note_another_choice(
+    chosen: Any, others: Iterable[Any], test: Callable[[Any], Any], where: str
+) -> None:
+    try:
+        other = next((each for each in others if v.true(test(each))), None)
+    except (v.EvalError, RecursionError):
+        return  # the specification does not need the test's value for these
+    if other is not None:
+        note(
+            NoteTopic.CHOOSE,
+            lambda: (
+                f"{OPEN_CHOICE} ({where}): it took {v.show(chosen)}, and {v.show(other)} fits too; "
+                "TLC may take another value, and then reach other states"
+            ),
+        )
 
 
 def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:

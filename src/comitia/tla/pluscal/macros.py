@@ -18,11 +18,6 @@ def expand(algorithm: p.Algorithm) -> None:
                 raise SpecError(
                     "a macro cannot hold a label: write a procedure", statement.label.place
                 )
-            if isinstance(statement, p.While):
-                raise SpecError(
-                    "a macro cannot hold a while, which needs a label: write a procedure",
-                    statement.place,
-                )
     for routine in algorithm.routines:
         routine.body = MacroExpander(algorithm, {}, ()).body(routine.body)
 

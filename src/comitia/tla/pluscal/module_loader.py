@@ -51,6 +51,11 @@ def _with_algorithm(source: AlgorithmSource) -> s.Module:
         "effect: it needs a fair process"
         for label in translated.translation.idle_marks()
     ]
+    if (stray := translated.translation.algorithm.stray_process) is not None:
+        notes.append(
+            f"the process in {file}, line {stray.line}, is not checked: it stands after the end "
+            "of the algorithm"
+        )
     if stale:
         module.ignored.append(_stale_note(file, stale))
     properties = ["Termination"] * (translated.options.termination)

@@ -23,6 +23,7 @@ RESERVED = frozenset([
 ])  # fmt: skip
 ENDS = ("end", "else", "elsif", "or", "}")
 """The tokens that may follow the last statement of a body."""
+PROCESS_HEAD = re.compile(r"process (\( )?\w+ (=|\\in)( |$)")
 
 
 def parse(text: str, begin: int, end: int, file: str) -> p.Algorithm:
@@ -147,7 +148,17 @@ class AlgorithmParser(Parser):
             self.expect("}")
         else:
             self.closing("algorithm")
-        return p.Algorithm(place, name, fair, variables, definitions, macros, procedures, processes)
+        parts = variables, definitions, macros, procedures, processes
+        return p.Algorithm(place, name, fair, *parts, self.stray_process())
+
+    def stray_process(self) -> Place | None:
+        """Return the place of the first head of a process among the remaining tokens."""
+        rest = self.tokens[self.at :]
+        for at, token in enumerate(rest):
+            head = " ".join(each.text for each in rest[at : at + 4])
+            if token.kind == "keyword" and PROCESS_HEAD.match(head):
+                return token.place
+        return None
 
     def process_follows(self) -> bool:
         return "process" in (self.peek(1).text, self.peek(2).text)

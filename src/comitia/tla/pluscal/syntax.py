@@ -176,6 +176,8 @@ class Algorithm(Declaration):
     macros: list[Macro]
     procedures: list[Procedure]
     processes: list[Process]
+    stray_process: Place | None = None
+    """The first process that stands after the end of the algorithm, where it is mere prose."""
 
     @property
     def routines(self) -> list[Routine]:

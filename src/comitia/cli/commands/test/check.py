@@ -135,7 +135,8 @@ class CheckCommand(click.Command):
 @click.option(
     "--strict",
     is_flag=True,
-    help="For a TLA+ specification: fail if everything holds, but the result has a note.",
+    help="For a TLA+ specification: fail if everything holds, but the result has a note, other "
+    "than that a CHOOSE is not unique.",
 )
 @click.option(
     "--trace",
@@ -276,6 +277,7 @@ def _check_specification(
     """
     from comitia.check import Outcome
     from comitia.tla import SpecError
+    from comitia.tla.evaluation_warnings import OPEN_CHOICE
 
     target = Target(spec.module.name, None, (), None, None, "")
     try:
@@ -287,7 +289,8 @@ def _check_specification(
     except SpecError as error:
         raise refusal(error) from error
     other = _tlc_differences(spec, wanted.specification, report, limits.seconds) if tlc else []
-    if strict and report.outcome == Outcome.HOLDS and report.cautions:
+    doubts = [note for note in report.cautions if not note.startswith(OPEN_CHOICE)]
+    if strict and report.outcome == Outcome.HOLDS and doubts:
         report.outcome, report.property = Outcome.BROKEN, "--strict"
         report.reason = "no property is broken, but the result has notes"
     if output == "json":
