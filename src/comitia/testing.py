@@ -186,7 +186,7 @@ def simulated(request: pytest.FixtureRequest) -> SimulateCluster:
         seeds = range(seed, seed + 1)
     elif (count := option("--sim-seeds")) is not None:
         seeds = range(count)
-    return SimulateCluster(fail, seeds, option("--sim-twice"))
+    return SimulateCluster(fail, seeds, option("--sim-twice"), is_replay=seed is not None)
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ def run_alone(simulated, main) -> None:
     async def scenario(cluster) -> None:
         await cluster.start_application(main).result()
 
-    simulated(scenario, seeds=1, nodes=1)
+    simulated(scenario, seeds=1, nodes=0)
 
 
 @pytest.mark.campaign
@@ -189,7 +189,7 @@ def test_two_processes_cannot_share_a_session(simulated) -> None:
 @pytest.mark.heavy
 def test_faults_without_an_application_fail_the_test(simulated) -> None:
     with pytest.raises(Failed, match="no victim"):
-        simulated(lambda cluster: asyncio.sleep(0), nodes=1, seconds=1, app_faults="pause")
+        simulated(lambda cluster: asyncio.sleep(0), nodes=0, seeds=1, app_faults="pause")
 
 
 @pytest.mark.heavy
@@ -197,7 +197,7 @@ def test_faults_without_an_application_fail_the_test(simulated) -> None:
     ("call", "text"),
     [
         (lambda: asyncio.get_running_loop().add_reader(0, print), r"has no add_reader\(\)"),
-        (lambda: comitia.connect("comitia://n1").places(), "no blocking calls"),
+        (lambda: comitia.connect("comitia://localhost").places(), "no blocking calls"),
         (lambda: threading.Thread().start(), "real thread or process"),
         (lambda: subprocess.run([sys.executable, "-V"]), "real thread or process"),
     ],

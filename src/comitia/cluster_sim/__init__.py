@@ -15,6 +15,7 @@ only what lies behind `comitia.system.seams`.  One seed gives one run.
 - `operators` has the seeds in which `comitia.ops` changes the cluster.  Its code runs on a
   `workstation`, and `blocking` lets it wait in virtual time.
 - `counterexample` shrinks and explains a failure.
+- `scenario` runs a test's own code, and places faults at its `triggers`.
 - `application` runs a user's program, and `application_faults` breaks it.  `standard_library` and
-  `network_guard` keep it away from real clocks and networks.
+  `network_guard` keep it away from real clocks and networks; `waiting` explains why it is stuck.
 """

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextvars import Context
 from typing import Any
 
-from comitia.cluster_sim.process import Process, describe
+from comitia.cluster_sim.process import NumberedTask, Process, describe
 from comitia.cluster_sim.world import SUBNET, Machine, World
 
 HOSTS = range(100, 199)
@@ -16,17 +16,6 @@ HOSTS = range(100, 199)
 TURN_S = 20e-6
 RESTART_S = 0.5
 """A supervisor starts a program again this long after `on_lost="exit"` has ended it."""
-
-
-class NumberedTask(asyncio.Task[Any]):
-    """A task whose place in a set, as from `asyncio.wait`, does not depend on its address."""
-
-    def __init__(self, coro: Coroutine[Any, Any, Any], *, loop: Process, **options: Any) -> None:
-        self._number = next(loop.world.order)
-        super().__init__(coro, loop=loop, **options)
-
-    def __hash__(self) -> int:
-        return self._number
 
 
 class Application:
@@ -53,6 +42,11 @@ class Application:
     def running(self) -> bool:
         """Whether the program has a process, which may be paused."""
         return self.machine.process is not None
+
+    @property
+    def restarting(self) -> bool:
+        """Whether the program is down, and its supervisor will start it again."""
+        return self._wanted and not self.running
 
     def start(self) -> None:
         """Call `main` in a new process, unless the program runs."""
@@ -102,6 +96,15 @@ class Application:
             self.machine.isolations -= 1
             for link in links:
                 link.heal()
+
+    @contextlib.contextmanager
+    def wrong_clock(self, error_s: float) -> Iterator[None]:
+        """Meanwhile let the wall clock be `error_s` ahead.  The monotonic clock does not jump."""
+        self.machine.clock_error_s += error_s
+        try:
+            yield
+        finally:
+            self.machine.clock_error_s -= error_s
 
     def disconnect(self) -> None:
         """Break all connections; the requests that have left still arrive."""

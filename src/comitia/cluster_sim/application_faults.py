@@ -1,72 +1,61 @@
-"""Random faults of the machines on which applications run.
-
-A program is most vulnerable between a decision and the arrival of the request that carries it out.
-That moment lasts microseconds, so most faults wait until their victim is about to send something.
-"""
+"""Random faults of the machines on which applications run."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 
 from comitia.cluster_sim.application import Application
-from comitia.cluster_sim.injection import Fault
+from comitia.cluster_sim.injection import Fault, draw_clock_error_s
+from comitia.cluster_sim.triggers import Trigger, draw_trigger
 
 PREFIX = "app-"
-"""Tells the faults of applications from those of members, in a plan."""
-APPLICATION_FAULTS = ("pause", "isolation", "crash", "power-loss", "reset")
-AIMED = 0.8
-"""This share of the faults waits for one of the victim's next `SENDS`, for at most `AIM_S`."""
-SENDS, AIM_S = 4, 2.0
+"""Tells the faults of applications from those of members, in a plan and in a report."""
+APPLICATION_FAULTS = ("pause", "isolation", "crash", "power-loss", "reset", "wrong-clock")
+FEW = 1, 3
+"""Even the shortest scenario gets so many faults."""
+RATE = 0.3, 0.8
+"""A longer one gets so many in a second."""
 
 
-def draw_application_faults(seed: int, kinds: Sequence[str], seconds: float) -> list[Fault]:
-    """Return faults that begin during `seconds`; some last longer than that."""
+def draw_application_faults(
+    seed: int, kinds: Sequence[str], passed: Mapping[Trigger, float], seconds: float
+) -> list[Fault]:
+    """Return faults at some of the `passed` triggers; they last up to 1.5 times `seconds`."""
+    if not (kinds and passed):
+        return []
     rng, faults = Random(f"{seed} application faults"), []
-    for _ in range(max(1, round(seconds * rng.uniform(0.3, 0.8))) if kinds else 0):
-        kind, at_s = rng.choice(kinds), rng.uniform(0, seconds)
-        lasts_s = 0 if kind == "reset" else seconds * rng.uniform(0, 1.5)
-        faults.append(Fault(round(at_s, 3), PREFIX + kind, round(lasts_s, 3), rng.getrandbits(32)))
+    for _ in range(max(rng.randint(*FEW), round(max(passed.values()) * rng.uniform(*RATE)))):
+        kind, trigger = rng.choice(kinds), draw_trigger(rng, passed)
+        lasts_s = 0 if kind == "reset" else round(seconds * rng.uniform(0, 1.5), 3)
+        faults.append(Fault(passed[trigger], PREFIX + kind, lasts_s, rng.getrandbits(32), trigger))
     return faults
 
 
-async def inject_into_application(applications: Sequence[Application], fault: Fault) -> None:
-    """Let `fault` strike one of the running `applications`, and wait until it is over."""
-    rng, kind = Random(fault.seed), fault.kind.removeprefix(PREFIX)
-    if not (running := [each for each in applications if each.running]):
+def strike_application(
+    victim: Application, fault: Fault, output: bytes, lasting: contextlib.ExitStack
+) -> None:
+    """Let `fault` strike `victim`, which is about to send `output`; `lasting` can end it early."""
+    if not victim.running:  # another fault has had the same trigger
         return
-    victim, struck = rng.choice(running), asyncio.Event()
-    process, sends = victim.machine.process, rng.randint(1, SENDS)
-    assert process is not None
-
-    def strike(moment: str = "") -> None:
-        process.before_send.remove(count_send)
-        struck.set()
-        if not victim.running:
-            return
-        process.world.note("fault", f"{kind} of {victim.name} for {fault.lasts_s:.1f} s{moment}")
-        if kind == "pause":
-            victim.pause(fault.lasts_s)
-        elif kind == "isolation":
-            lasting.enter_context(victim.isolate())
-        elif kind == "reset":
-            victim.disconnect()
-        else:
-            victim.crash(fault.lasts_s, power=kind == "power-loss")
-
-    def count_send(data: bytes) -> None:
-        nonlocal sends
-        sends -= 1
-        if sends == 0:
-            strike(f", as it sends {data[:60]!r}")
-
-    with contextlib.ExitStack() as lasting:
-        process.before_send.append(count_send)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(AIM_S if rng.random() < AIMED else 0):
-                await struck.wait()
-        if not struck.is_set():
-            strike()
-        await asyncio.sleep(fault.lasts_s)
+    world, kind, detail = victim.machine.world, fault.kind.removeprefix(PREFIX), ""
+    meanwhile = lasting.enter_context(contextlib.ExitStack())
+    if kind == "pause":
+        victim.pause(fault.lasts_s)
+    elif kind == "isolation":
+        meanwhile.enter_context(victim.isolate())
+    elif kind == "wrong-clock":
+        meanwhile.enter_context(
+            victim.wrong_clock(error_s := draw_clock_error_s(Random(fault.seed)))
+        )
+        detail = f" by {error_s:+} s"
+    elif kind == "reset":
+        victim.disconnect()
+    else:
+        victim.crash(fault.lasts_s, power=kind == "power-loss")
+    assert world.clients.process is not None
+    world.clients.process.call_at(world.now + fault.lasts_s, meanwhile.close)
+    moment = f", as it sends {output[:60]!r}" if output else ""
+    world.note("fault", f"{kind} of {victim.name}{detail} for {fault.lasts_s:.1f} s{moment}")
+    world.struck[fault.kind] += 1

@@ -220,6 +220,8 @@ class SimulatedCluster:
 
     async def wait_until_healthy(self) -> int:
         """Wait until the cluster is healthy, and return its leader; otherwise fail the run."""
+        if not self.ids:
+            raise ValueError("a cluster without members has no leader")
         deadline_s = self.world.now + RECOVERY_TIMEOUT_S
         while (trouble := self.trouble()) is not None:
             if self.world.now > deadline_s:
@@ -417,9 +419,16 @@ class SimulatedCluster:
             process.pause(seconds)
 
     @contextlib.contextmanager
-    def cut(self, *directions: tuple[int, int]) -> Iterator[None]:
-        """Meanwhile deliver nothing from the first member of each pair to the second."""
-        links = [self.machine(a).link_to(self.machine(b)) for a, b in directions]
+    def cut(self, *directions: tuple[int | Application, int | Application]) -> Iterator[None]:
+        """Meanwhile deliver nothing from the first of each pair to the second.
+
+        Each is the ID of a member, or an application.
+        """
+
+        def machine(end: int | Application) -> Machine:
+            return end.machine if isinstance(end, Application) else self.machine(end)
+
+        links = [machine(a).link_to(machine(b)) for a, b in directions]
         for link in links:
             link.cut()
         try:

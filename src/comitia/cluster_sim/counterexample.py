@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from comitia.cluster_sim.plan import Plan
-from comitia.cluster_sim.run import RunResult, Scenario, run
+from comitia.cluster_sim.run import RunResult, run
+from comitia.cluster_sim.scenario import Scenario
 from comitia.kernel import Protocol
 
 ATTEMPTS = 12
@@ -24,7 +25,7 @@ class Counterexample:
     result: RunResult
 
     def lines(self) -> Iterator[str]:
-        """Yield the explanation: the plan, the end of the log, and the violation."""
+        """Yield the explanation: the plan, the end of the log, waiting tasks, and the violation."""
         plan, result, hardware = self.plan, self.result, self.plan.hardware
         assert result.violation is not None
         yield (
@@ -50,6 +51,7 @@ class Counterexample:
         for number, line in enumerate(result.log):
             if line.who in ALWAYS_SHOWN or number >= len(result.log) - LOG_LINES:
                 yield str(line)
+        yield from result.waiting
         yield f"{result.virtual_s:8.3f}  ✘ {result.violation.invariant}: {result.violation.text}"
 
     def __str__(self) -> str:

@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
 from comitia.clients.request_gate import RequestGate
-from comitia.cluster_sim.application_faults import PREFIX, inject_into_application
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.deploy_faults import DeployInjection
 from comitia.cluster_sim.forced_faults import ForcedInjection
 from comitia.cluster_sim.injection import Fault
+from comitia.cluster_sim.triggers import Triggers
 from comitia.sim.faults.kinds import LASTING
 
 
@@ -95,7 +95,7 @@ LOADS = ("flood", "rush", "slow-reader")
 
 
 class FaultInjector:
-    """Injects the faults of a plan, each at its time."""
+    """Injects the faults of a plan, each at its time or its trigger."""
 
     def __init__(
         self, cluster: SimulatedCluster, injection: type[ForcedInjection] = DeployInjection
@@ -104,6 +104,8 @@ class FaultInjector:
         self.active: list[str] = []
         """The kinds of the faults that last at present."""
         self.on_fault: Callable[[str], None] = lambda kind: None
+        self.triggers: Triggers | None = None
+        """Needed for faults that have a trigger."""
         self._in_use: set[tuple[object, str]] = set()
 
     async def run(self, faults: Sequence[Fault], gate: RequestGate | None = None) -> None:
@@ -113,7 +115,7 @@ class FaultInjector:
         """
         await asyncio.gather(
             *(self._inject(each) for each in faults if each.kind not in LAST),
-            *(asyncio.sleep(each.at_s) for each in faults if each.kind in TROUBLES),
+            *(self._comes(each) for each in faults if each.kind in TROUBLES),
         )
         last = {each.kind: each._replace(at_s=0) for each in faults}
         for fault in filter(None, map(last.get, LAST[:-1])):
@@ -130,10 +132,16 @@ class FaultInjector:
         self.on_fault(kind)
         self.active.append(kind)
 
+    async def _comes(self, fault: Fault) -> bool:
+        """Wait until `fault` is due; return False if its trigger never passes."""
+        if fault.trigger is None:
+            await asyncio.sleep(fault.at_s)
+            return True
+        assert self.triggers is not None
+        return await self.triggers.wait(fault.trigger)
+
     async def _inject(self, fault: Fault) -> None:
-        await asyncio.sleep(fault.at_s)
-        if fault.kind.startswith(PREFIX):
-            await inject_into_application(self.cluster.applications, fault)
+        if not await self._comes(fault):
             return
         if any(fault.kind in group and group & {*self.active} for group in ONE_AT_A_TIME):
             return

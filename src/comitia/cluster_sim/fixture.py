@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from math import isinf
 from typing import Any, NoReturn
 
 from comitia import protocols
 from comitia._deprecated.members import old_keywords
-from comitia.cluster_sim.application_faults import APPLICATION_FAULTS, draw_application_faults
+from comitia.cluster_sim.application_faults import APPLICATION_FAULTS, PREFIX
 from comitia.cluster_sim.counterexample import shrink
-from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
-from comitia.cluster_sim.run import Scenario, run_checked
+from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan, parse_faults
+from comitia.cluster_sim.run import RunResult, run_checked
+from comitia.cluster_sim.scenario import Scenario, place_faults
 from comitia.kernel import Protocol
 from comitia.sim.faults.catalogue import Tool
+from comitia.sim.seed_summary import NO_FAULT_STRUCK, describe_struck
 from comitia.torture.workloads import HISTORIES, WORKLOADS
 
 
@@ -26,6 +30,8 @@ class SimulateCluster:
     seeds: range | None = None
     """The seeds that pytest's command line asks for, in place of the test's own."""
     twice: bool = False
+    is_replay: bool = False
+    """Whether the command line names one seed, which need not meet a fault."""
 
     @old_keywords("door")
     def __call__(
@@ -40,7 +46,7 @@ class SimulateCluster:
         seconds: int = 12,
         service: str | None = None,
         **settings: Any,
-    ) -> None:
+    ) -> dict[str, int]:
         """Await `scenario(cluster)` on a healthy `SimulatedCluster`, once for each seed.
 
         Meanwhile the random `faults` begin during `seconds`, and the workload `service` of `comitia
@@ -48,6 +54,10 @@ class SimulateCluster:
         with a shrunk counterexample if the scenario raises or an invariant is broken.
 
         `app_faults` strike the programs that the scenario starts with `cluster.start_application`.
+        With `nodes=0`, these run without a cluster.
+
+        Prints and returns how many faults of each kind have struck.  The test fails if it asks for
+        `faults` or `app_faults`, and none of them strikes in any seed.
         """
         if seeds < 1 or (scenario is None and service is None):
             raise ValueError("nothing to simulate: give a scenario or a service, and some seeds")
@@ -58,12 +68,40 @@ class SimulateCluster:
         app_kinds = parse_faults(app_faults, APPLICATION_FAULTS, Tool.APPLICATIONS)
         if app_kinds and scenario is None:
             raise ValueError("app_faults need a scenario that starts an application")
-        for seed in self.seeds or range(seeds):
+        if nodes < 0 or (nodes == 0 and (common.faults or service)):
+            raise ValueError(f"nodes={nodes}: only a scenario without `faults` needs no member")
+        seeds_run, struck, outlasted = self.seeds or range(seeds), Counter[str](), False
+        for seed in seeds_run:
             plan = draw_plan(seed, common)
             plan = plan._replace(service=service, mix=HISTORIES, settings=settings)
             plan = plan._replace(thresholds=(), drawn_settings=())
-            more = draw_application_faults(seed, app_kinds, seconds)
-            plan = plan._replace(faults=tuple(sorted((*plan.faults, *more))))
-            result = run_checked(found, plan, self.twice, scenario)
-            if result.violation is not None:
-                self.fail(str(shrink(found, plan, result, scenario)), seed)
+            if nodes == 0:
+                plan = plan._replace(nodes=0)
+            if app_kinds or (plan.faults and service is None):
+                calm = plan._replace(faults=(), service=None, rehearses=True)
+                rehearsal = self._run(found, calm, scenario).rehearsal
+                assert rehearsal is not None
+                plan = place_faults(plan, rehearsal, app_kinds)
+                outlasted |= isinf(rehearsal.lasts_s)
+            struck.update(self._run(found, plan, scenario).struck)
+        if common.faults or app_kinds:
+            print(describe_struck(struck))
+        asked = *common.faults, *(PREFIX + kind for kind in app_kinds)
+        if struck and (missing := [kind for kind in asked if kind not in struck]):
+            print(f"never struck: {', '.join(missing)}")
+        if outlasted:
+            print(f"the scenario lasts longer than seconds={seconds}, after which no fault begins")
+        of_applications = {kind.startswith(PREFIX) for kind in struck}
+        if app_kinds and True not in of_applications and not self.is_replay:
+            remedy = f"call cluster.start_application within seconds={seconds}, and wait for it"
+            self.fail(f"{NO_FAULT_STRUCK}: app_faults had no victim; {remedy}", seeds_run[0])
+        if common.faults and False not in of_applications and not self.is_replay:
+            remedy = "run more seeds, members or a longer scenario, or choose other `faults`"
+            self.fail(f"{NO_FAULT_STRUCK}: {remedy}", seeds_run[0])
+        return dict(struck)
+
+    def _run(self, protocol: Protocol, plan: Plan, scenario: Scenario | None) -> RunResult:
+        result = run_checked(protocol, plan, self.twice and not plan.rehearses, scenario)
+        if result.violation is not None:
+            self.fail(str(shrink(protocol, plan, result, scenario)), plan.seed)
+        return result

@@ -46,6 +46,8 @@ class ForcedInjection(ZoneInjection):
 
     async def rush(self) -> None:
         self._cluster.hurry_clients(6)
+        if self._cluster.checks_members:  # a scenario has no clients that hurry
+            self._count()
 
     async def failovers(self) -> None:
         cluster, rng = self._cluster, self._rng

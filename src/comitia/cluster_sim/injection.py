@@ -13,6 +13,7 @@ from comitia.clients.streams import open_stream
 from comitia.cluster_sim.aiming import LOG_SYNC, TEARING, strike_at_event
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.disk import Fullness
+from comitia.cluster_sim.triggers import Trigger
 from comitia.cluster_sim.world import Machine
 from comitia.kernel.coverage_marks import mark
 from comitia.wire.redis.encoder import bulk_command
@@ -27,6 +28,10 @@ REPEATED = 0.3
 """The probability that a member crashes again while it recovers."""
 COMPACTION_S = 0.3
 """About how long members take for a snapshot."""
+BETWEEN_MEMBERS = (
+    "partition", "isolation", "delay", "reset", "failovers", "transfer", "lasting-cut", "distance",
+)  # fmt: skip
+"""These faults cannot strike a single member."""
 
 
 class Fault(NamedTuple):
@@ -37,6 +42,13 @@ class Fault(NamedTuple):
     lasts_s: float
     seed: int
     """Decides the details, such as the victim, so that they do not depend on other faults."""
+    trigger: Trigger | None = None
+    """If there is one, the fault strikes right there; `at_s` is then its time in the rehearsal."""
+
+
+def draw_clock_error_s(rng: Random) -> int:
+    """Return how far a wrong clock is ahead."""
+    return rng.choice((-1, 1)) * rng.choice((2, 60, 86_400))
 
 
 class Injection:
@@ -46,7 +58,7 @@ class Injection:
         self, cluster: SimulatedCluster, fault: Fault, in_use: set[tuple[object, str]]
     ) -> None:
         """`in_use` has the attributes of links, disks and machines that any fault has changed."""
-        self._in_use = in_use
+        self._in_use, self._counted = in_use, False
         self._cluster, self._fault, self._rng = cluster, fault, Random(fault.seed)
         aimed, anyone = self._rng.random() < 0.5, self._rng.choice(cluster.ids)
         self._victim = (aimed and cluster.leader()) or anyone
@@ -61,7 +73,7 @@ class Injection:
 
     async def aim(self) -> None:
         """Perhaps wait for an event; then the victim is mostly the member in which it happens."""
-        if self._rng.random() < AIMED / 2:
+        if self._fault.trigger is None and self._rng.random() < AIMED / 2:
             id = await strike_at_event(self._cluster, self._cluster.ids, self._rng)
             self._victim = id if id and self._rng.random() < 0.7 else self._victim
 
@@ -74,6 +86,9 @@ class Injection:
     async def _strike(self, strike: Callable[[int], None], only: str = "") -> None:
         """Call `strike` for the victim, or for another member in the middle of an event."""
         cluster, rng, id = self._cluster, self._rng, None
+        if self._fault.trigger is not None:
+            strike(self._victim)
+            return
         if rng.random() < 0.5:
             self._compact(cluster.ids)
         if rng.random() < AIMED:
@@ -93,8 +108,17 @@ class Injection:
                 host.snapshots.request_checkpoint()
 
     def _note(self, ids: Iterable[int], detail: str = "") -> None:
+        """Log and count that the fault strikes the members `ids`."""
         names = ", ".join(f"n{id}" for id in ids)
         self._cluster.world.note("fault", f"{self._fault.kind} of {names} {detail}".rstrip())
+        if names and (self._others or self._fault.kind not in BETWEEN_MEMBERS):
+            self._count()
+
+    def _count(self) -> None:
+        """Count the fault as one that has struck, however many steps it takes."""
+        if not self._counted:
+            self._counted = True
+            self._cluster.world.struck[self._fault.kind] += 1
 
     async def _last(self) -> None:
         await asyncio.sleep(self._fault.lasts_s)
@@ -263,7 +287,7 @@ class Injection:
             await self._down([self._victim], self._kill)
 
     async def wrong_clock(self) -> None:
-        error_s = self._rng.choice((-1, 1)) * self._rng.choice((2, 60, 86_400))
+        error_s = draw_clock_error_s(self._rng)
         self._note([self._victim], f"by {error_s:+} s")
         with self._changed([self._machine], "clock_error_s", error_s):
             await self._last()

@@ -141,7 +141,7 @@ class ListeningSocket(SocketStandIn):
             raise _error(errno.EADDRINUSE)
         super().__init__((LOOPBACK if here_only else machine.host, port))
         self.process, machine.ports[port] = process, self
-        self.sockets = (self,)
+        self.sockets: tuple[ListeningSocket, ...] = (self,)
         self._closed = asyncio.Event()
         self._backlog: deque[Endpoint] = deque()
         self._protocol: Callable[[], asyncio.Protocol] | None = None
@@ -170,11 +170,16 @@ class ListeningSocket(SocketStandIn):
     def close(self) -> None:
         """Free the port, and reset the connections that were not accepted."""
         self._closed.set()
+        self.sockets = ()
         ports = self.process.machine.ports
         if ports.get(self._address[1]) is self:
             del ports[self._address[1]]
         while self._backlog:
             self._backlog.popleft().reset()
+
+    def get_loop(self) -> Process:
+        """Return the event loop of the server."""
+        return self.process
 
     async def start_serving(self) -> None:
         """Do nothing: `serve` has started."""
@@ -302,7 +307,18 @@ class Endpoint(asyncio.Transport):
             self.process.wake()
 
     def read(self) -> None:
-        """Pass what has arrived to the protocol."""
+        """Pass what has arrived to the protocol.  As in asyncio, its error ends the connection."""
+        try:
+            self._read()
+        except Exception as error:
+            if not self.process.of_user:
+                raise
+            context = {"exception": error, "transport": self, "protocol": self._protocol}
+            self.process.call_exception_handler({"message": "Fatal error in a protocol", **context})
+            self.flush()
+            self._close(Control.FIN, error)
+
+    def _read(self) -> None:
         inbox, protocol = self._inbox, self._protocol
         if self._closed or not self._reading or not inbox or protocol is None:
             return
@@ -348,7 +364,7 @@ class Endpoint(asyncio.Transport):
 
     # -- closing --
 
-    def _close(self, segment: Control | None, error: OSError | None = None) -> None:
+    def _close(self, segment: Control | None, error: Exception | None = None) -> None:
         if self._closed:
             return
         self._closed = True

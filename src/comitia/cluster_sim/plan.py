@@ -136,6 +136,8 @@ class Plan(NamedTuple):
     """If there are any, operators play them, in place of a workload and `faults`."""
     on_loopback: bool = False
     """Whether operators reach a member only on its own machine."""
+    rehearses: bool = False
+    """Whether the run only records the events of a scenario, and ends after `seconds`."""
 
 
 def parse_faults(

@@ -22,6 +22,32 @@ if TYPE_CHECKING:
     from comitia.system.io_thread import IOThread
 
 
+ExceptionHandler = Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]
+CONNECTION_ENDS = (ConnectionError, asyncio.IncompleteReadError)
+
+
+class NumberedFuture(asyncio.Future[Any]):
+    """A future whose place in a set, as from `asyncio.wait`, does not depend on its address."""
+
+    def __init__(self, *, loop: Process) -> None:
+        self._number = next(loop.world.order)
+        super().__init__(loop=loop)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
+class NumberedTask(asyncio.Task[Any]):
+    """The same for a task."""
+
+    def __init__(self, coro: Coroutine[Any, Any, Any], *, loop: Process, **options: Any) -> None:
+        self._number = next(loop.world.order)
+        super().__init__(coro, loop=loop, **options)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
 class Process(asyncio.AbstractEventLoop):
     """One life of a process, from its start to its end, and its event loop.
 
@@ -47,6 +73,7 @@ class Process(asyncio.AbstractEventLoop):
         self.before_send: list[Callable[[bytes], None]] = []
         """Called with the first output of each turn, before that leaves."""
         self.task_class: Callable[..., asyncio.Task[Any]] = asyncio.Task
+        self._exception_handler: ExceptionHandler | None = None
         self._connected: dict[socket.socket, Endpoint] = {}  # by `sock_connect`
         self._tasks: WeakKeyDictionary[asyncio.Task[Any], None] = WeakKeyDictionary()
         self._ready: deque[asyncio.Handle] = deque()
@@ -86,9 +113,11 @@ class Process(asyncio.AbstractEventLoop):
             if not handle.cancelled() and self.alive:
                 handle._run()
         if self.before_send and self.written:
-            output = next(iter(self.written)).unsent
+            output = self.output
             for callback in [*self.before_send]:
                 callback(output)
+        if self.world.after_turn is not None:
+            self.world.after_turn(self)
         self.flush()
         self._due = inf
         while timers and timers[0][2].cancelled():
@@ -97,6 +126,26 @@ class Process(asyncio.AbstractEventLoop):
             self.wake()
         elif timers:
             self.wake(timers[0][0])
+
+    @property
+    def output(self) -> bytes:
+        """The bytes that this turn has written to its first connection, and that have not left."""
+        return next(iter(self.written)).unsent if self.written else b""
+
+    @property
+    def of_user(self) -> bool:
+        """Whether this process runs a test's scenario, or an application that this has started."""
+        return self.world.has_scenario and self.machine.disk is None
+
+    @property
+    def idle(self) -> bool:
+        """Whether only another process can cause a further turn."""
+        return self._due == inf
+
+    @property
+    def tasks(self) -> list[asyncio.Task[Any]]:
+        """The tasks that have not ended, oldest first."""
+        return [task for task in self._tasks if not task.done()]
 
     def work(self, seconds: float) -> None:
         """Spend `seconds` of processor time."""
@@ -118,7 +167,7 @@ class Process(asyncio.AbstractEventLoop):
 
     async def shut_down(self) -> None:
         """Do what follows a program's `main`: end its tasks, lock sessions and connections."""
-        if tasks := [t for t in self._tasks if not t.done() and t is not asyncio.current_task()]:
+        if tasks := [task for task in self.tasks if task is not asyncio.current_task()]:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -150,8 +199,16 @@ class Process(asyncio.AbstractEventLoop):
         """Return the exception of the oldest task that has failed without anybody asking.
 
         asyncio reports such an exception only when it frees the task, which may never happen here.
+        If the program has an exception handler, that gets them all instead.
         """
-        return next((task.exception() for task in self._tasks if task._log_traceback), None)
+        for task in [task for task in self._tasks if task._log_traceback]:
+            if self._exception_handler is None:
+                return task.exception()
+            text = "Task exception was never retrieved"
+            self.call_exception_handler(
+                {"message": text, "exception": task.exception(), "future": task}
+            )
+        return None
 
     # -- the event loop's interface --
 
@@ -196,7 +253,7 @@ class Process(asyncio.AbstractEventLoop):
         """Do nothing: a cancelled timer stays in the heap until it is the first."""
 
     def create_future(self) -> asyncio.Future[Any]:
-        return asyncio.Future(loop=self)
+        return NumberedFuture(loop=self) if self.of_user else asyncio.Future(loop=self)
 
     def create_task(  # type: ignore[override]
         self, coro: Coroutine[Any, Any, Any], **options: Any
@@ -276,17 +333,45 @@ class Process(asyncio.AbstractEventLoop):
     def remove_signal_handler(self, sig: int) -> bool:
         return False
 
+    def set_exception_handler(self, handler: ExceptionHandler | None) -> None:
+        self._exception_handler = handler
+
+    def get_exception_handler(self) -> ExceptionHandler | None:
+        return self._exception_handler
+
     def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self._exception_handler is None or not self.alive:
+            self.default_exception_handler(context)
+            return
+        try:
+            self._exception_handler(self, context)
+        except BaseException as error:  # noqa: BLE001 - also `pytest.fail`
+            self.default_exception_handler({"message": "in the handler", "exception": error})
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Fail the run, where asyncio would only log; but a server may lose its clients."""
         error = context.get("exception")
-        if self.alive and (error is None or not self.machine.expects(error)):
-            text = context["message"] if error is None else describe(error)
-            self.world.fail("exception", f"in {self.machine.name}: {text}")
+        if not self.alive or (error is not None and self.machine.expects(error)):
+            return
+        if self.of_user and isinstance(error, asyncio.CancelledError):
+            return  # Python 3.11 and 3.12 report each handler of a connection that is cancelled
+        if self.of_user and "transport" in context and isinstance(error, CONNECTION_ENDS):
+            self.world.note(self.machine.name, f"{context['message']}: {error!r}")
+            return
+        text = context["message"] if error is None else describe(error)
+        self.world.fail("exception", f"in {self.machine.name}: {text}")
 
     def get_task_factory(self) -> None:
         return None
 
     def get_debug(self) -> bool:
         return False
+
+    def set_debug(self, enabled: bool) -> None:
+        """Do nothing: the debug mode only logs."""
+
+    def set_default_executor(self, executor: object) -> None:
+        """Do nothing: simulated threads take the place of every executor."""
 
     def is_running(self) -> bool:
         return True

@@ -11,7 +11,8 @@ import sys
 import tempfile
 import traceback
 import warnings
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
@@ -23,7 +24,6 @@ from comitia.bft.attacks import ATTACKS, Attacker
 from comitia.build_id import build_id
 from comitia.cluster_sim import sqlite_vfs
 from comitia.cluster_sim.aiming import hurry_at_marks
-from comitia.cluster_sim.application_faults import PREFIX
 from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
 from comitia.cluster_sim.byzantine.script import run_script
 from comitia.cluster_sim.cluster import SimulatedCluster
@@ -37,10 +37,12 @@ from comitia.cluster_sim.operators.cluster import OperatedCluster
 from comitia.cluster_sim.operators.script import Script
 from comitia.cluster_sim.page_checks import check_page_stores
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
-from comitia.cluster_sim.process import describe
+from comitia.cluster_sim.process import NumberedTask, describe
 from comitia.cluster_sim.run_directory import run_directory
-from comitia.cluster_sim.standard_library import replace_clocks_and_randomness
+from comitia.cluster_sim.scenario import Rehearsal, Scenario, ScenarioRun
+from comitia.cluster_sim.standard_library import simulate_standard_library
 from comitia.cluster_sim.thresholds import lower_costs, production_bindings
+from comitia.cluster_sim.waiting import waiting_tasks
 from comitia.cluster_sim.world import START_S, LogLine, Violation, World
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Protocol
@@ -57,9 +59,6 @@ from comitia.torture.workloads import (
     LEDGER,
     SIMULATED_WORKLOADS,
 )
-
-Scenario = Callable[[SimulatedCluster], Awaitable[None]]
-"""A test's own code, which runs on the clients' machine once the cluster is healthy."""
 
 LARGE_BYTES = 4 << 10
 CLIENT_SHARE = 0.5
@@ -100,6 +99,11 @@ class RunResult:
     """The number and the kind of each client that took part."""
     marks: dict[str, int] = field(default_factory=dict)
     """How often each coverage mark was reached."""
+    struck: dict[str, int] = field(default_factory=dict)
+    """How many faults of each kind have struck while a workload or the scenario ran."""
+    waiting: tuple[str, ...] = ()
+    """After a failure: where the tasks of the scenario and of its applications wait."""
+    rehearsal: Rehearsal | None = None
 
 
 def check_supported(protocol: Protocol, service: str | None = None) -> None:
@@ -124,7 +128,7 @@ def simulate(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
     failure = result.violation and Failure(seed, *result.violation, result.turns)
     virtual_ms = round(1000 * result.virtual_s)
     counts = result.turns, result.events, result.answered, virtual_ms
-    return Outcome(seed, *counts, failure, marks=tuple(sorted(result.marks)))
+    return Outcome(seed, *counts, failure, marks=tuple(sorted(result.marks)), struck=result.struck)
 
 
 def run_checked(
@@ -132,10 +136,31 @@ def run_checked(
 ) -> RunResult:
     """Run `plan`; with `twice`, also check that a second run sends the same bytes."""
     result = run(protocol, plan, scenario)
-    if twice and (again := run(protocol, plan, scenario).fingerprint) != result.fingerprint:
-        text = f"two runs have the fingerprints {result.fingerprint} and {again}"
+    if not twice:
+        return result
+    with _disturbed_heap(plan.seed):
+        again = run(protocol, plan, scenario)
+    if again.fingerprint != result.fingerprint:
+        text = f"two runs have the fingerprints {result.fingerprint} and {again.fingerprint}"
         result.violation = Violation("determinism", text)
+    elif (again.violation is None) != (result.violation is None):
+        invariant, text = again.violation or result.violation or ("", "")
+        result.violation = Violation("determinism", f"one of two runs breaks {invariant}: {text}")
     return result
+
+
+@contextmanager
+def _disturbed_heap(seed: int) -> Iterator[None]:
+    """Meanwhile give new objects other addresses, and so other places in sets.
+
+    Two forks of one process would otherwise agree even on those.
+    """
+    rng = Random(f"{seed} heap")
+    blocks: list[object] = []
+    blocks += [bytes(size) for size in range(2, 1024, 8) for _ in range(rng.randrange(100, 200))]
+    blocks += [object() for _ in range(1000)] + [float(number) for number in range(1000)]  # smaller
+    blocks = rng.sample(blocks, len(blocks) // 2)
+    yield
 
 
 def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> RunResult:
@@ -236,14 +261,16 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     lower_costs()
     cluster = _cluster(world, protocol, plan)
     workload = None if plan.service is None else _workload(protocol, plan, cluster)
-    clients = world.running
+    clients, own = world.running, None
     if scenario is not None:
-        replace_clocks_and_randomness(world)  # first: each of its calls of `id` is an audit event
+        simulate_standard_library(world)  # first: each of its calls of `id` is an audit event
         guard_scenario(world)
+        world.has_scenario, clients.task_class = True, NumberedTask
+        own = ScenarioRun(scenario, cluster, plan)
     script = Script(cluster) if isinstance(cluster, OperatedCluster) else None
-    main = script.run(plan.rounds) if script else _main(plan, cluster, workload, scenario)
+    main = script.run(plan.rounds) if script else _main(plan, cluster, workload, own)
     world.run(main, plan.seconds + LIMIT_S)
-    if scenario is not None and (error := clients.unnoticed_error()) is not None:
+    if own and not plan.rehearses and (error := clients.unnoticed_error()) is not None:
         world.fail("scenario", f"a task was never awaited: {describe(error)}")
     check_hooks_were_called(world)
     result = RunResult(None, world.fingerprint.hexdigest(), world.turns, world.events)
@@ -257,6 +284,10 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
         result.answered = len(script.writer.acknowledged)
     result.violation, result.virtual_s = world.violation, world.now - START_S
     result.log, result.marks = tuple(world.log), dict(world.marks)
+    result.struck = own.struck if own and workload is None else dict(world.struck)
+    if own is not None:
+        result.rehearsal = own.rehearsal
+        result.waiting = tuple(waiting_tasks(cluster)) if world.violation else ()
     return result
 
 
@@ -315,7 +346,7 @@ async def _main(
     plan: Plan,
     cluster: SimulatedCluster,
     workload: TortureWorkload | None,
-    scenario: Scenario | None,
+    scenario: ScenarioRun | None,
 ) -> None:
     if isinstance(cluster, ByzantineCluster):
         assert workload is not None
@@ -332,9 +363,10 @@ async def _main(
             hurry_at_marks(cluster)
             _slow_down_when_busy(cluster.world, workload)
         asyncio.get_running_loop().call_later(plan.seconds + RELAX_S, cluster.relax)
-    for id in cluster.ids:
-        cluster.start(id)
-    await cluster.wait_until_healthy()
+    await _start_all(cluster)
+    if scenario is not None and plan.rehearses:
+        await scenario.rehearse()
+        return
     injector = FaultInjector(cluster)
     gated = (
         plan.service
@@ -343,20 +375,13 @@ async def _main(
     )
     gate = workload.gate if workload and gated and scenario is None else None
 
-    async def run_scenario(scenario: Scenario) -> None:
-        await scenario(cluster)
-        if not cluster.applications and any(each.kind.startswith(PREFIX) for each in plan.faults):
-            raise ValueError("app_faults had no victim: call cluster.start_application")
-        for application in cluster.applications:
-            application.kill()
-
     async def script() -> None:
-        parts: list[Awaitable[None]] = [injector.run(plan.faults, gate)]
-        parts.append(asyncio.sleep(plan.seconds) if scenario is None else run_scenario(scenario))
-        await asyncio.gather(*parts)
-        for id in cluster.ids:
-            cluster.start(id)  # a scenario may have left it down
-        await cluster.wait_until_healthy()
+        if scenario is None:
+            await asyncio.gather(injector.run(plan.faults, gate), asyncio.sleep(plan.seconds))
+        else:
+            faults, injector.triggers = scenario.prepare(), scenario.triggers
+            await asyncio.gather(injector.run(faults), scenario.run())
+        await _start_all(cluster)  # a scenario may have left a member down
 
     if workload is None:
         await script()
@@ -369,7 +394,15 @@ async def _main(
         await workload.run_during(script())
         monitor.check()
         await monitor.check_drained()
-    await check_replicas(cluster)
+    if cluster.ids:
+        await check_replicas(cluster)
+
+
+async def _start_all(cluster: SimulatedCluster) -> None:
+    for id in cluster.ids:
+        cluster.start(id)
+    if cluster.ids:
+        await cluster.wait_until_healthy()
 
 
 def _hurry(workload: TortureWorkload, steps: int) -> None:

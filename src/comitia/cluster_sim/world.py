@@ -188,6 +188,11 @@ class World:
         self.log: list[LogLine] = []
         self.marks: Counter[str] = Counter()
         """How often each coverage mark was reached."""
+        self.struck: Counter[str] = Counter()
+        """How many faults of each kind have struck."""
+        self.has_scenario = False
+        self.after_turn: Callable[[Process], None] | None = None
+        """Called at the end of each turn, before its output leaves."""
         self.hooks: dict[str, bool] = {}
         """For each hook that every run must call, whether this one has; see `hooks.py`."""
         self.on_event: list[Callable[[str, int], None]] = []

@@ -97,4 +97,4 @@ def no_fault_struck(settings: Settings, tally: Tally) -> str:
     """Return a complaint if the seeds of `tally` passed without any of the faults in `settings`."""
     if not settings.faults or tally.struck or tally.failed:
         return ""
-    return f"{NO_FAULT_STRUCK}: run more seeds or steps, or choose other faults or `none`"
+    return f"{NO_FAULT_STRUCK}: run more or longer seeds, or choose other faults or `none`"

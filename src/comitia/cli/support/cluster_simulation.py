@@ -16,7 +16,7 @@ from comitia.cluster_sim.run import RunResult, check_supported, run_checked
 from comitia.frontends.registry import min_cluster_size
 from comitia.kernel import Protocol
 from comitia.sim.faults.catalogue import Tool, select_faults
-from comitia.sim.seed_summary import Tally
+from comitia.sim.seed_summary import Tally, describe_struck, no_fault_struck
 
 PROTOCOL_OPTIONS = ("clients", "steps", "trace", "form", "refines")
 """The options of `comitia sim` that apply only to the simulation of a protocol."""
@@ -89,6 +89,8 @@ def run_one(protocol: Protocol, seed: int, settings: ClusterSettings) -> int:
             f"✔ seed {seed}: {result.answered:,} operations served in {result.virtual_s:.1f} "
             f"virtual s; fingerprint {result.fingerprint}"
         )
+        if settings.faults:
+            click.echo(f"  {describe_struck(result.struck)}")
     return int(result.violation is not None)
 
 
@@ -106,6 +108,16 @@ def print_marks(
     if missed:
         click.echo(f"✘ no seed reached {', '.join(missed)}")
     return not missed
+
+
+def print_missing_faults(settings: ClusterSettings, tally: Tally) -> bool:
+    """Print the kinds of faults that have struck in no seed; return False if none has struck."""
+    asked = [name for name in settings.faults if name in drawing.FAULTS or not settings.byzantine]
+    if complaint := no_fault_struck(settings, tally):
+        click.echo(f"✘ {complaint}")
+    elif not tally.failed and (missing := [name for name in asked if name not in tally.struck]):
+        click.echo(f"never struck: {', '.join(missing)}")
+    return not complaint
 
 
 def print_counterexamples(protocol: Protocol, settings: ClusterSettings, tally: Tally) -> None:

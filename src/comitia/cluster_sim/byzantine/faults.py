@@ -19,6 +19,7 @@ class ByzantineInjection(ForcedInjection):
             gateway = self._rng.choice(gateways)
             self._cluster.world.note("fault", f"crash of the gateway {gateway.name}")
             gateway.crash(self._fault.lasts_s)
+            self._count()
             mark("byzantine.gateway-crashed")
             await self._last()
         else:

@@ -75,7 +75,7 @@ CATALOGUE: Final = {
     "clock": {Tool.SIMULATOR},
     "jump": {Tool.SIMULATOR},
     "backwards": {Tool.SIMULATOR},
-    "wrong-clock": {Tool.CLUSTER, Tool.TORTURE},
+    "wrong-clock": {Tool.CLUSTER, Tool.TORTURE, Tool.APPLICATIONS},
     # Requests.
     "refusals": {Tool.CLUSTER},
     "timeouts": {Tool.CLUSTER},

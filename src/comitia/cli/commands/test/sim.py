@@ -243,6 +243,10 @@ def command(
             campaign.results.tally, require_marks, whole.byzantine, operators
         ):
             code = code or 1
+        if campaign.has_run_seeds and not cluster_simulation.print_missing_faults(
+            whole, campaign.results.tally
+        ):
+            code = code or 1
         cluster_simulation.print_counterexamples(found, whole, campaign.results.tally)
         sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
     if service is not None or seconds is not None:
