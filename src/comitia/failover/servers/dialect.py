@@ -81,6 +81,7 @@ class Dialect(Observer):
                     self._mark()
             case actions.Rebuild():
                 self.check_rebuild(action, found)
+                self._stop_replication(found)
                 self._clone(self.servers[action.donor])
             case _:
                 raise AssertionError(action)

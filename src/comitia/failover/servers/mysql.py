@@ -263,7 +263,7 @@ class MySql(Dialect):
 
     def _clone(self, donor: Address) -> None:
         db, login = self.db, self.db.login
-        db.run("STOP REPLICA", "SET GLOBAL super_read_only = 0")  # read_only still holds
+        db.run("SET GLOBAL super_read_only = 0")  # read_only still holds
         db.rows("SET GLOBAL clone_valid_donor_list = %s", f"{donor.host}:{donor.port}")
         make_room(donor, login, _CLONE_CONNECTIONS)
         self._damaged = True  # until the next check: a clone begins by deleting all data
