@@ -13,15 +13,24 @@ from processes import serving, wait
 from test_pbft import patient
 from test_pbft_backups import run
 
+from comitia import within
+from comitia.bft import BftClient, InvalidReceipt, call_with_receipt, connect, verify_receipt
+from comitia.bft.ledger import InsufficientFunds, Ledger
 from comitia.clients import admin
 from comitia.clients.admin import call, credentials, peer_address
 from comitia.explorer.cluster_monitor import ClusterMonitor
 from comitia.node.admin.peer_api import MAX_IN_PROGRESS
+from comitia.node.transport.dialer import connect_blocking
 from comitia.ops import cluster_status, status_requests
+from comitia.ops.byzantine import record
 from comitia.ops.byzantine.certified_backup import CertificationRound
 from comitia.ops.byzantine.trust import Trust, configured
+from comitia.ops.local_setup import stored_identities
+from comitia.protocols.pbft.record import Change
 
 pytestmark = pytest.mark.slow
+
+LEDGER, PATIENCE_S = "comitia.bft.ledger:Ledger", 180
 
 
 def home(cluster: Path, *keys: str) -> Path:
@@ -36,10 +45,16 @@ def home(cluster: Path, *keys: str) -> Path:
     return directory / "client.toml"
 
 
+def with_ledger(directory: Path):
+    cluster = patient(directory)
+    cluster._local.settings["object"] = LEDGER
+    return cluster
+
+
 @pytest.fixture(scope="module")
 def consortium(tmp_path_factory):
     directory = tmp_path_factory.mktemp("consortium")
-    with serving(cluster := patient(directory)):
+    with serving(cluster := with_ledger(directory)):
         cluster.client(1).set("owner", "correct")
         cluster.files = {name: home(directory, name, "c1") for name in ("n1", "n2")}
         cluster.files["c1"] = home(directory, "c1")  # the gateway is running with this key
@@ -48,15 +63,45 @@ def consortium(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def only_peer_ports(consortium, monkeypatch):
-    def refuse(host, port, timeout_s):
+    """Close all HTTP ports to the tools, while they run with a client.toml."""
+
+    def connect_or_refuse(host, port, timeout_s):
+        if credentials.peer_ports is None:
+            return connect_blocking(host, port, timeout_s)
         assert port not in consortium.http.values(), "a tool has tried a replica's HTTP port"
         raise ConnectionRefusedError("closed")
 
     def patiently(*request, timeout_s, **limits):
-        return call(*request, timeout_s=60, **limits)
+        return call(*request, timeout_s=PATIENCE_S, **limits)
 
-    monkeypatch.setattr(admin, "connect_blocking", refuse)
+    monkeypatch.setattr(admin, "connect_blocking", connect_or_refuse)
     monkeypatch.setattr(status_requests, "call", patiently)
+
+
+def test_a_third_party_verifies_what_a_program_has_called(consortium, tmp_path):
+    keys, file = consortium.directory / "keys" / "members.pem", tmp_path / "receipt"
+    with connect(Ledger, consortium.directory / "client.toml", "c2") as ledger, within(PATIENCE_S):
+        call_with_receipt(ledger.transfer, "c3", 30, memo="rent").save(file)
+        refusal = call_with_receipt(ledger.transfer, "c3", 1000)
+        assert ledger.balance("c2") == 70
+    receipt = verify_receipt(file, keys, "comitia")
+    assert (receipt.caller, receipt.method, receipt.result()) == ("c2", "transfer", 70)
+    assert receipt.arguments() == (("c3", 30), {"memo": "rent"})
+    assert "c2 called transfer('c3', 30, memo='rent')" in run("receipt", file, "--keys", keys)
+    with pytest.raises(InsufficientFunds):
+        refusal.result()
+    with pytest.raises(InvalidReceipt, match="name the replicated class"):
+        verify_receipt(bytes(refusal), keys).result()
+    refusal.save(file)
+    assert "raised InsufficientFunds" in run("receipt", file, "--keys", keys, "--object", LEDGER)
+
+    async def count():
+        async with BftClient(consortium.directory / "client.toml", "c3") as client:
+            calls = (client.call_with_receipt("INCR", "visits") for _ in range(2))
+            return await asyncio.gather(*calls, client.call("INCR", "visits"))
+
+    *receipts, third = asyncio.run(count())
+    assert [*(verify_receipt(bytes(each), keys).result() for each in receipts), third] == [1, 2, 3]
 
 
 def test_a_client_key_shows_the_status_and_nothing_else(consortium, tmp_path):
@@ -127,3 +172,36 @@ def test_no_password_goes_to_a_peer_port_or_with_a_status_request(consortium, mo
         assert "authorization" in credentials.headers_for("POST", "one:7201")
         assert "authorization" not in credentials.headers_for("GET", "two:7201")
         assert "authorization" not in credentials.headers_for("POST", "two:7101/n2")
+
+
+def test_owners_restore_one_cluster_which_keeps_a_revocation(consortium, tmp_path):
+    keys, backup = consortium.directory / "keys", tmp_path / "backup"
+    stale_keys = shutil.copytree(keys, tmp_path / "new" / "keys")
+    owners = [f"127.0.0.1:{consortium.http[id]}" for id in (1, 2, 3)]
+    for owner in owners:
+        record.adopt(owner, keys)
+    for owner in owners:
+        wait(lambda at=owner: record.read_record(at).record, "the record")
+        record.approve(owner, keys, Change(remove=(-5,)))
+    run("backup", backup, "--client-config", consortium.files["n1"])
+
+    def restore(name, *options):
+        run("restore", backup, "--data", tmp_path / name, "--keys", keys, "--yes", *options)
+        return stored_identities(tmp_path / name)[1].cluster
+
+    (name,) = {restore(owner, "--cluster-name", "second") for owner in ("one", "other")}
+    assert restore("unnamed") != name
+    for id, owner in ((1, "one"), (2, "one"), (3, "other"), (4, "other")):
+        (tmp_path / owner / f"n{id}").rename(tmp_path / "new" / f"n{id}")
+    cluster = with_ledger(tmp_path / "new")
+    cluster._local.settings |= {"cluster": name, "keys": str(stale_keys)}
+    with serving(cluster):
+        assert cluster.client(1).get("owner") == b"correct"
+        kept = record.read_record(f"127.0.0.1:{cluster.http[4]}").record
+        assert len(kept.revoked) == 1 and -5 not in dict(kept.keys(of_clients=True))
+
+    # The same keys must not begin that cluster again.
+    shutil.rmtree(tmp_path / "new" / "n3")
+    (tmp_path / "one" / "n3").rename(tmp_path / "new" / "n3")
+    cluster.start(3)
+    assert cluster.processes[3].wait(PATIENCE_S) and "another --cluster-name" in cluster.logs()

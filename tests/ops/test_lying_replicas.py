@@ -320,9 +320,10 @@ def test_a_rescue_outvotes_a_false_state_or_refuses():
 def test_a_client_gets_no_status_that_may_reveal_the_state():
     evidence = Evidence(4, "false-reply", "has lied", proof=b"the digest of a reply")
     status = replace(true_status(1), evidence=(evidence,), diagnosis="App.balances['alice']")
-    assert for_client(status) == replace(
-        true_status(1), evidence=(Evidence(4, "false-reply", "has lied"),)
-    )
+    status.services["object"] = Summary(alarms={"UNSAVABLE": "App.accounts['alice'] is a lambda"})
+    shown = for_client(status)
+    assert shown.evidence == (Evidence(4, "false-reply", "has lied"),)
+    assert "UNSAVABLE" in shown.services["object"].alarms and "alice" not in repr(shown)
 
 
 @pytest.mark.heavy

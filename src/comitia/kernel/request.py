@@ -11,7 +11,7 @@ declare their own requests beside their messages.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 
 from comitia.kernel.message import Record
 from comitia.kernel.quorum_rule import QuorumRule
@@ -74,6 +74,16 @@ class Compact(Request):
 
     It may be empty unless the protocol `keeps`, or its members may be Byzantine.
     """
+    record: bytes = b""
+    """Without `trailing`: what `KeepsRecord` has returned in the cluster that had this state."""
+
+
+@runtime_checkable
+class KeepsRecord(Protocol):
+    """A node whose own state has agreements that a restored cluster must keep."""
+
+    def record_at(self, slot: int) -> bytes | None:
+        """Return those in force at `slot`, or b"" if there are none; None if they have changed."""
 
 
 class Members(Record, array_like=False):

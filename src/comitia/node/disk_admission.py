@@ -12,10 +12,12 @@ from typing import Protocol
 
 from comitia.kernel import NodeId, Replica, Slot
 from comitia.kernel.admission import Introduction
+from comitia.node import restored_names
 from comitia.node.local_node import NodeControl
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.identity import OutdatedDisk
+from comitia.node.tls.keyring import Keyring
 from comitia.node.tombstones import TombstoneRepair
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
@@ -75,12 +77,18 @@ class DiskAdmission:
         if (gate := self._gate) is None:
             return
         owner, node = self._owner, self._owner.node
+        disk, cluster = gate.admission.identity, self._links.identity.cluster
+        keyring = self._links.keyring if disk.origins and not disk.lives else None
+        if isinstance(keyring, Keyring):
+            restored_names.require_unused(keyring, cluster)
         gate.start(
             self._storage.mark,
             new_log=self._storage.values is None,
             on_outdated=self._stop,
             on_superseded=self._on_superseded,
         )
+        if isinstance(keyring, Keyring):
+            restored_names.note_use(keyring, cluster)
         if gate.successor and not owner.can_restart:
             raise OutdatedDisk(gate.waiting)
         if isinstance(node, Replica) and owner.protocol.byzantine is None:

@@ -81,11 +81,17 @@ class Bootstrap:
     """
 
     def __init__(
-        self, protocol: Protocol, cluster: str, ids: tuple[NodeId, ...], directory: Path
+        self,
+        protocol: Protocol,
+        cluster: str,
+        ids: tuple[NodeId, ...],
+        directory: Path,
+        record: bytes = b"",
     ) -> None:
         """Prepare to bootstrap the members `ids`.  Their data directories will be `directory`/n1,
-        `directory`/n2, and so on.
+        `directory`/n2, and so on.  `record` is that of `Compact`.
         """
+        self._record = record
         self._protocol, self._cluster = protocol, cluster
         self._ids, self._directory = ids, directory
         self._members: dict[NodeId, Member] = {}
@@ -125,7 +131,8 @@ class Bootstrap:
             ) from error
         finally:
             await self._close()
-        write_identities(self._directory, self._cluster, self._ids, origins)
+        has_keys = self._protocol.keys is not None
+        write_identities(self._directory, self._cluster, self._ids, origins, from_name=has_keys)
 
     async def _close(self) -> None:
         for id, member in self._members.items():
@@ -218,7 +225,7 @@ class Bootstrap:
         slot = host.applied
         writer = SnapshotWriter(self._directory / f"n{host.id}" / datadir.SNAPSHOTS, slot)
         await asyncio.to_thread(_write, writer, state())
-        return Compact(slot, trailing=False, digest=writer.digest)
+        return Compact(slot, trailing=False, digest=writer.digest, record=self._record)
 
     async def _adopt_snapshot(self, host: Host, written: Compact) -> None:
         """Submit the compaction request `written` to `host`, and wait until the compacted log is on
@@ -248,14 +255,24 @@ class Bootstrap:
 
 
 def write_identities(
-    directory: Path, cluster: str, ids: Collection[NodeId], origins: tuple[SourceCluster, ...] = ()
+    directory: Path,
+    cluster: str,
+    ids: Collection[NodeId],
+    origins: tuple[SourceCluster, ...] = (),
+    from_name: bool = False,
 ) -> None:
     """Write the identity file of each member in `ids`.  Raises OSError.
 
     Every file holds the cluster's ID and a random ID for each member's disk.  Members would
     otherwise exchange these IDs when they first connect.
+
+    With `from_name`, the IDs follow from the cluster's name, so that directories from several runs
+    fit together.  Members that sign their messages must never use a name twice anyway.
     """
-    disks = tuple((id, random.token_bytes(16)) for id in ids)
+    disks = tuple(
+        (id, cluster_id(cluster, ((id, b""),)) if from_name else random.token_bytes(16))
+        for id in ids
+    )
     for id, disk in disks:
         others = tuple((other, Disk(its)) for other, its in disks if other != id)
         id_of_cluster = cluster_id(cluster, disks)

@@ -9,8 +9,11 @@ import secrets
 import shutil
 from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
+from hashlib import blake2b
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import msgspec
 
 from comitia.embedded.object_service import ObjectService
 from comitia.frontends.registry import frontends_of, secondary_frontends
@@ -23,7 +26,7 @@ from comitia.machines.state_machine import Restorable
 from comitia.machines.store import DIRECTORY as STORE_FILES
 from comitia.machines.store import StoreConvertible, StoreName
 from comitia.node.storage import datadir
-from comitia.node.storage.backup_file import Backup, BackupError
+from comitia.node.storage.backup_file import Backup, BackupError, BackupHeader
 from comitia.ops.backup import (
     BackupSummary,
     holds_object,
@@ -60,6 +63,10 @@ class NewCluster(NamedTuple):
     """The services that begin empty: stalled ones, or those that the data leave out."""
     embedded: bool = False
     """Whether its members are programs with `comitia.open`."""
+    record: bytes = b""
+    """The `BackupHeader.record` with which it begins."""
+    is_reproducible: bool = False
+    """Whether every restore of this backup with these options makes this very cluster."""
 
 
 def new_cluster(
@@ -74,9 +81,36 @@ def new_cluster(
     to make it unique, unless the nodes are `embedded`: their program knows the object by its name,
     and the cluster's ID keeps the old members out.
     """
-    unique = f"{re.sub(r'[+][0-9a-f]{8}$', '', name)[:55]}+{secrets.token_hex(4)}"
+    unique = _with_suffix(name, secrets.token_hex(4))
     ids = tuple(range(1, size + 1))
     return NewCluster(name if embedded else unique, protocol, ids, data, store, embedded=embedded)
+
+
+def _with_suffix(name: str, suffix: str) -> str:
+    return f"{re.sub(r'[+][0-9a-f]{8}$', '', name)[:55]}+{suffix}"
+
+
+def with_old_replicas(cluster: NewCluster, header: BackupHeader) -> NewCluster:
+    """Give `cluster` the IDs and the record of the Byzantine replicas that had its state.
+
+    Their keys belong to their IDs, so the ID of a removed liar must not come back.
+    """
+    if cluster.protocol.keys is None or cluster.protocol.name != header.protocol:
+        return cluster
+    return cluster._replace(ids=tuple(sorted(header.voters)), record=header.record)
+
+
+def reproducible(cluster: NewCluster, summary: BackupSummary) -> NewCluster:
+    """Derive the suffix of the name from all that the new directories depend on.
+
+    Owners who restore one signed backup alike then form one cluster, and any other is refused.
+    """
+    if cluster.protocol.keys is None or not summary.signers:
+        return cluster
+    origin = summary.cluster, summary.slot, summary.digest
+    inputs = *origin, cluster.ids, cluster.record, cluster.store, cluster.without
+    suffix = blake2b(msgspec.msgpack.encode(inputs), digest_size=4).hexdigest()
+    return cluster._replace(name=_with_suffix(cluster.name, suffix), is_reproducible=True)
 
 
 def open_backup(file: Path) -> Backup:
@@ -197,7 +231,7 @@ def bootstrap_from(
         return filter(None, service.snapshot())
 
     async def write() -> None:
-        members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, into)
+        members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, into, cluster.record)
         await members.run(state, RESTORED, origins)
         for id in cluster.ids if isinstance(service, ObjectService) else ():
             (into / f"n{id}" / datadir.EXECUTED).touch(0o640)  # see `is_embedded`

@@ -28,7 +28,9 @@ def print_summary(summary: BackupSummary, output: str, **more: Any) -> None:
         click.echo("\n".join(summary.lines()))
 
 
-def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) -> None:
+def print_plan(
+    cluster: NewCluster, old: str, *, lost: bool, err: bool = False, had_record: bool = False
+) -> None:
     """Print the plan for creating `cluster` from the data of the cluster named `old`.
 
     The plan lists the new nodes, the effects on counters that clients see, and advice about the old
@@ -39,6 +41,7 @@ def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) 
     lines = [
         f"plan: make {nodes} of the new cluster {name} in {cluster.data}",
         *(f"  LOST: all data of {name}, whose counters begin again" for name in cluster.without),
+        *_notes_for_owners(cluster, had_record),
         *_effect_on_numbers(cluster),
         *_advice_on_old_cluster(old, cluster.name, lost),
     ]
@@ -64,6 +67,25 @@ def print_next_steps(cluster: NewCluster) -> None:
         )
         click.echo(f'and so does each client.toml:  cluster = "{cluster.name}"')
         click.echo("replicas of an object need the same --object as before")
+
+
+def _notes_for_owners(cluster: NewCluster, had_record: bool) -> list[str]:
+    """Return what the owners of Byzantine replicas must know about keys and about each other."""
+    if cluster.protocol.keys is None:
+        return []
+    lines = []
+    if cluster.record:
+        lines.append("  it keeps the record's keys and revocations, so the replicas need their old")
+        lines.append("    keys; for other replicas or keys, add --nodes")
+    elif had_record:
+        lines.append("  LOST: the record; members.pem decides again, and must have no revoked key")
+    if cluster.is_reproducible:
+        lines.append("  each owner who restores this file with these options gets this cluster;")
+        lines.append("    if it has ever run, even as a trial, choose another --cluster-name")
+    else:
+        lines.append("  only these directories fit together; for each owner to make its own, all")
+        lines.append("    restore one signed backup with the same --cluster-name")
+    return lines
 
 
 def _effect_on_numbers(cluster: NewCluster) -> list[str]:

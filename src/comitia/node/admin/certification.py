@@ -28,7 +28,7 @@ from typing import IO, TYPE_CHECKING
 import msgspec
 
 from comitia.kernel import NodeId
-from comitia.kernel.request import MARKER_PREFIX, Propose
+from comitia.kernel.request import MARKER_PREFIX, KeepsRecord, Propose
 from comitia.node.admin.attestation import SignedStatement, StateDigest, StateStatement, attest
 from comitia.node.storage.backup_file import BackupEncoder, BackupHeader
 from comitia.node.storage.compaction import SnapshotBusy, StateCopy
@@ -167,6 +167,10 @@ class Certification:
 
     def _capture(self, backup: _Backup) -> None:
         host, gate = self._host, self._host.links.gate
+        record = host.node.record_at(host.applied) if isinstance(host.node, KeepsRecord) else b""
+        if record is None:
+            backup.captured.set_exception(SnapshotBusy("the record has changed just now"))
+            return
         header = BackupHeader(
             cluster=host.links.identity.cluster,
             protocol=host.protocol.name,
@@ -177,6 +181,7 @@ class Certification:
             voters=host.view.voters,
             taken_ms=backup.request.taken_ms,
             cluster_id=b"" if gate is None else gate.admission.identity.cluster,
+            record=record,
         )
         try:
             backup.captured.set_result((header, host.snapshots.compaction.capture(backup.copy)))

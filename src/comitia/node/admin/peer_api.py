@@ -8,6 +8,7 @@ its own limits, which leave the replica and all other keys their share.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
@@ -22,8 +23,9 @@ from comitia.kernel import NodeId, replace
 from comitia.node.admin.asgi_rules import LimitedProtocol
 from comitia.node.admin.attestation import attest_status
 from comitia.node.admin.json_http import error_response, json_response
+from comitia.node.admin.service_health import UNSAVABLE
 from comitia.node.admin.status import NodeStatus
-from comitia.node.tls.keyring import name_of
+from comitia.node.tls.keyring import Keyring, name_of
 from comitia.system import time
 
 if TYPE_CHECKING:
@@ -92,6 +94,8 @@ class PeerApi:
             self._serve, interface="asgi3", http="h11", log_config=None, lifespan="off", ws="none"
         )
         self._config.load()
+        assert isinstance(host.links.keyring, Keyring)
+        host.links.keyring.on_change.append(self._disconnect)
 
     async def new_connection(self, id: NodeId) -> asyncio.Protocol:
         """Return the protocol that serves HTTP to the holder of the key `id`."""
@@ -99,11 +103,16 @@ class PeerApi:
 
     def close(self) -> None:
         """End all connections and requests."""
+        self._disconnect(self._callers)
         for caller in self._callers.values():
-            for connection in list(caller.connections):
-                connection.transport.abort()
             for task in caller.server.tasks:
                 task.cancel()
+
+    def _disconnect(self, ids: Iterable[NodeId]) -> None:
+        """End the connections of these keys, as when they are replaced or revoked."""
+        for caller in filter(None, map(self._callers.get, ids)):
+            for connection in list(caller.connections):
+                connection.transport.abort()
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         connection: _Connection = scope["state"]["connection"]
@@ -116,8 +125,6 @@ class PeerApi:
             caller.next_s = max(caller.next_s + INTERVAL_S, time.monotonic())
             await asyncio.sleep(caller.next_s - time.monotonic())
             response = await self._respond(connection, Request(scope, receive))
-            # Each connection carries one request, so each request needs a key that is still valid.
-            response.headers["connection"] = "close"
             await response(scope, receive, send)
         finally:
             caller.requests -= 1
@@ -154,7 +161,13 @@ class PeerApi:
 
 def for_client(status: NodeStatus) -> NodeStatus:
     """Remove what may reveal the state: a proof has the digest of another client's reply, which
-    can be guessed, and a diagnosis may name a key of a dict.
+    can be guessed, and a diagnosis or the path of an unsavable value may name a key of a dict.
     """
     evidence = tuple(replace(each, proof=b"") for each in status.evidence)
-    return msgspec.structs.replace(status, evidence=evidence, diagnosis="")
+    services = {
+        name: msgspec.structs.replace(each, alarms=each.alarms | {UNSAVABLE: "ask an owner why"})
+        if UNSAVABLE in each.alarms
+        else each
+        for name, each in status.services.items()
+    }
+    return msgspec.structs.replace(status, evidence=evidence, diagnosis="", services=services)

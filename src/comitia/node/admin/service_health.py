@@ -9,6 +9,9 @@ from comitia.system.operator_statistics import UNAVAILABLE, Summary
 if TYPE_CHECKING:
     from comitia.node.host import Host
 
+UNSAVABLE = "UNSAVABLE"
+"""The alarm for a state of which no snapshot can be taken."""
+
 
 def summaries(host: Host) -> dict[str, Summary]:
     """Return the summary of each service, with the alarm `UNAVAILABLE` where it applies."""
@@ -20,7 +23,7 @@ def summaries(host: Host) -> dict[str, Summary]:
         if (stall := host.application.stalls.reports.get(name)) is not None:
             summary.alarms[UNAVAILABLE] = f"{stall.reason}; {stall.remedy}"
     if reason := host.snapshots.compaction.unsavable:
-        found.setdefault("object", Summary()).alarms["UNSAVABLE"] = (
+        found.setdefault("object", Summary()).alarms[UNSAVABLE] = (
             f"{reason}; the log grows, and backups and repairs are impossible, until a command "
             "removes that value"
         )

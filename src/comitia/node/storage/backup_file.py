@@ -56,6 +56,8 @@ class BackupHeader(Record):
     """Distinguishes clusters of the same name; empty in backups of earlier versions."""
     rule: QuorumRule | None = None
     """The quorum system, unless it was the majority.  A restore only reports it."""
+    record: bytes = b""
+    """The keys on which the owners of Byzantine replicas have agreed: see `Compact.record`."""
 
 
 class Seal(Record):

@@ -3,6 +3,7 @@
     keys/members.pem     everybody's certificate: public, the same file on every machine
     keys/n1.pem          the private key of n1: for its machine alone, mode 0600
     keys/c1.pem          that of a client, c1
+    keys/n1.restored     the restored clusters in which n1 has run: see `restored_names.py`
     keys/voters.txt      optional: the only voters to which this machine's replica may change
 
 Keys are Ed25519 (RFC 8032).  A certificate is signed by its own key and trusted because it is in

@@ -20,6 +20,7 @@ class ReplayedState(NamedTuple):
 
     voters: tuple[NodeId, ...]
     digest: bytes
+    record: bytes = b""
 
 
 class AgreeingReplicas(NamedTuple):

@@ -220,7 +220,8 @@ class SurvivingData:
 
         def replay(replica: PbftReplica) -> ReplayedState:
             service, _ = self._replayed(replica)
-            return ReplayedState(self.protocol.view(started_copy(replica)).voters, service.digest())
+            voters = self.protocol.view(started_copy(replica)).voters
+            return ReplayedState(voters, service.digest(), _record_of(replica))
 
         alone = {id: merge_logs(self.protocol, {id: node}) for id, node in nodes.items()}
         replicas = {id: node for id, node in alone.items() if isinstance(node, PbftReplica)}
@@ -409,6 +410,7 @@ class SurvivingData:
             epoch=newest.view,
             voters=self.voters,
             taken_ms=wall_ms(),
+            record=_record_of(newest),
         )
         write(path, header, service.snapshot())
 
@@ -477,6 +479,13 @@ class SurvivingData:
         else:
             bootstrap = partial(bootstrap_with_values, self._registers, cluster, self.origins)
             create_directories(cluster.data, bootstrap)
+
+
+def _record_of(replica: PbftReplica) -> bytes:
+    """Return the record at the end of the log of `replica`, for a backup's header."""
+    started = replica.clone()
+    started.on_start(NullOut())
+    return started.record_at(started.executed.slot) or b""
 
 
 class ApplyingOut(NullOut):

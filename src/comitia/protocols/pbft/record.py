@@ -120,6 +120,13 @@ class ClusterRecord(Record):
     def with_ballot(self, replica: NodeId, ballot: Ballot) -> ClusterRecord:
         return replace(self, ballots=tuple(sorted({**dict(self.ballots), replica: ballot}.items())))
 
+    def for_new_cluster(self) -> ClusterRecord:
+        """Return the keys and revocations.  A restored cluster has other slots and machines, and
+        may begin with other code.
+        """
+        participants = tuple(replace(each, address="") for each in self.participants)
+        return ClusterRecord(participants, revoked=self.revoked)
+
     def objection(self, change: Change) -> str:
         """Return why `change` cannot be applied to this record; "" if it can."""
         if reason := _malformation(change):

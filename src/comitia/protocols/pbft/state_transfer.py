@@ -8,6 +8,8 @@ the batches that the snapshot covers.
 
 from __future__ import annotations
 
+import msgspec
+
 from comitia._deprecated.members import old_members
 from comitia.kernel import Compact, Log, Message, NodeId, Out, Slot, Table, received
 from comitia.protocols.pbft.messages import (
@@ -19,6 +21,7 @@ from comitia.protocols.pbft.messages import (
     State,
     digest,
 )
+from comitia.protocols.pbft.record import ClusterRecord
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import above, is_new, max_faulty
 
@@ -55,6 +58,13 @@ class StateTransfer(Section):
         self.send_saved(out)
         self.attest_snapshot(state, request.digest, out)
 
+    def record_at(self, slot: Slot) -> bytes | None:
+        """See `comitia.kernel.request.KeepsRecord`."""
+        if self.record is None:
+            return b""
+        is_in_force = self.record.slot <= slot
+        return msgspec.msgpack.encode(self.record.for_new_cluster()) if is_in_force else None
+
     def bootstrap_from_snapshot(self, request: Compact) -> None:
         """Initialise a new cluster from an imported snapshot: the state machine starts from it,
         while views start from zero.
@@ -62,8 +72,12 @@ class StateTransfer(Section):
         The snapshot takes sequence number 1, for which no batch ever commits.  A replica with an
         empty disk must therefore fetch it, and cannot execute the log on an empty state.
         """
+        record, first = None, Configuration(since=1)
+        if request.record:
+            record = msgspec.msgpack.decode(request.record, type=ClusterRecord)
+            first = Configuration(0, 1, record.replicas, record.keys(of_clients=False))
         self.base = self.saved = Executed(
-            sequence=1, slot=request.slot, kept=request.slot, configuration=Configuration(since=1)
+            sequence=1, slot=request.slot, kept=request.slot, configuration=first, record=record
         )
         self.adopt(self.base)
         self.snapshot_schedule = self.snapshot_schedule.starting_at(request.slot)

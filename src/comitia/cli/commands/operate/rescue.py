@@ -68,7 +68,7 @@ def command(
     each may hold acknowledged writes that the others lack.
     """
     from comitia.ops.rescue.surviving_data import read_surviving_data
-    from comitia.ops.restore import check_empty, new_cluster
+    from comitia.ops.restore import check_empty, new_cluster, with_old_replicas
 
     check_empty(data)
     log_errors_only()
@@ -80,7 +80,10 @@ def command(
         protocol, embedded = surviving.protocol, surviving.embedded
         new = new_cluster(cluster or old, protocol, size, data, embedded=embedded)
         new = new._replace(without=without)
-        print_plan(new, old, lost=True)
+        header = None if surviving.backup is None else surviving.backup.header
+        if header is not None and nodes is None:
+            new = with_old_replicas(new, header)
+        print_plan(new, old, lost=True, had_record=bool(header and header.record))
         confirm(yes)
         surviving.rebuild(new)
     print_next_steps(new)

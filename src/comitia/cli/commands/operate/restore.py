@@ -40,7 +40,7 @@ from comitia.cli.support.store_options import STORES, check_store
     "cluster",
     cls=RenamedOption,
     formerly="--cluster",
-    help="The new cluster's name, to which a random suffix is added.",
+    help="The new cluster's name, which gets a suffix: a random one, unless the backup is signed.",
 )
 @click.option(
     "--protocol",
@@ -78,6 +78,9 @@ def command(
     The command verifies all of FILE, and then creates one data directory per node.  It overwrites
     nothing.  The cluster gets a new identity, so members of the old one cannot join it.  Run this
     command once, then copy each directory to its machine.
+
+    With PBFT, each owner can run it instead, with the same FILE and --cluster-name, and use its own
+    directory.  Never use that name for a second restore.
     """
     from comitia.frontends.registry import keeps_log
     from comitia.ops import restore
@@ -98,8 +101,12 @@ def command(
         embedded = summary.object_version is not None
         new = restore.new_cluster(cluster or header.cluster, chosen, size, data, store, embedded)
         new = new._replace(without=tuple(sorted({*without, *summary.without})))
+        if nodes is None:
+            new = restore.with_old_replicas(new, header)
+        if cluster is not None:
+            new = restore.reproducible(new, summary)
         click.echo("\n".join(summary.lines()), err=output == "json")
-        print_plan(new, header.cluster, lost=lost, err=True)
+        print_plan(new, header.cluster, lost=lost, err=True, had_record=bool(header.record))
         confirm(yes, err=True)
         log_errors_only()
         restore.restore_backup(backup, new, restore.origins_of(backup, lost))

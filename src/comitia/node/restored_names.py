@@ -1,0 +1,46 @@
+"""Keeps a replica from signing in two restored clusters of one name.
+
+Owners who restore one backup alike get one name, also if they do it twice.  Signatures cover only
+that name, so a liar could replay votes of the first run in the second.  A restore replaces the data
+directory, so the names are kept beside the private key, as in `keys/n1.restored`.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from comitia.node.storage.identity import OutdatedDisk
+from comitia.node.tls.keyring import Keyring, write_atomically
+from comitia.system.logging import Logger
+
+log = Logger("comitia.keys")
+
+
+def require_unused(keyring: Keyring, cluster: str) -> None:
+    """Raise OutdatedDisk if the key has run in a restored `cluster` before.  Raises OSError."""
+    if cluster in _names(keyring):
+        raise OutdatedDisk(
+            f"this directory is fresh from a restore, but its key has run in {cluster} already "
+            f"(see {_path(keyring)}): to rejoin that cluster, start with an empty directory; to "
+            "begin again, all owners restore with another --cluster-name"
+        )
+
+
+def note_use(keyring: Keyring, cluster: str) -> None:
+    """Record that the key runs in the restored `cluster`, if its directory can be written."""
+    try:
+        names = [*_names(keyring), cluster]
+        write_atomically(_path(keyring), "".join(f"{name}\n" for name in names), 0o644)
+    except OSError as error:
+        log.warning("a second restore under this name will go unnoticed", reason=str(error))
+
+
+def _path(keyring: Keyring) -> Path:
+    return keyring.own.with_suffix(".restored")
+
+
+def _names(keyring: Keyring) -> list[str]:
+    try:
+        return _path(keyring).read_text().splitlines()
+    except FileNotFoundError:
+        return []
