@@ -119,6 +119,7 @@ def test_an_owner_takes_a_backup_and_can_change_nothing(consortium, tmp_path):
     file = consortium.files["n1"]
     summary = json.loads(run("backup", tmp_path / "backup", "--client-config", file, "-o", "json"))
     assert summary["confirmed"] and summary["keys"] >= 1
+    assert "have signed the same state" in run("verify", "--client-config", file, code=1)
     with configured.trusting(trust := Trust.of_client_file(file)):
         at = peer_address(trust.ports.addresses[2], 2)
         assert call("GET", at, "/events")[0] == 200

@@ -416,6 +416,8 @@ class Gateway:
             self._reads.on_told(src, reply)
             return
         self._audit.add(src, reply, self.needed)
+        if self._collector is not None:
+            self._collector.on_executed(src)
         if self._in_flight is None or reply.timestamp != self._timestamp:
             return
         agreed = self._votes.agreed

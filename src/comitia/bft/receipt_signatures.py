@@ -123,6 +123,11 @@ class SignatureCollector:
         if not self._missing or (self._missing.isdisjoint(connected) and self._has(self._quorum)):
             self.finish()
 
+    def on_executed(self, src: NodeId) -> None:
+        """Ask replica `src` again: its reply has come late, so it could not sign before."""
+        if src in self._missing:
+            self._ask(src)
+
     def finish(self) -> None:
         """Hand over the signatures so far."""
         self._timer.cancel()
