@@ -62,13 +62,14 @@ def consortium(tmp_path_factory):
 
 
 @pytest.fixture(autouse=True)
-def only_peer_ports(consortium, monkeypatch):
-    """Close all HTTP ports to the tools, while they run with a client.toml."""
+def refused_ports(monkeypatch):
+    """Close all HTTP ports to tools that run with a client.toml; return those that they try."""
+    refused = set()
 
     def connect_or_refuse(host, port, timeout_s):
         if credentials.peer_ports is None:
             return connect_blocking(host, port, timeout_s)
-        assert port not in consortium.http.values(), "a tool has tried a replica's HTTP port"
+        refused.add(port)
         raise ConnectionRefusedError("closed")
 
     def patiently(*request, timeout_s, **limits):
@@ -76,6 +77,7 @@ def only_peer_ports(consortium, monkeypatch):
 
     monkeypatch.setattr(admin, "connect_blocking", connect_or_refuse)
     monkeypatch.setattr(status_requests, "call", patiently)
+    return refused
 
 
 def test_a_third_party_verifies_what_a_program_has_called(consortium, tmp_path):
@@ -115,10 +117,11 @@ def test_a_client_key_shows_the_status_and_nothing_else(consortium, tmp_path):
     assert consortium.client(1).get("owner") == b"correct"
 
 
-def test_an_owner_takes_a_backup_and_can_change_nothing(consortium, tmp_path):
+def test_an_owner_takes_a_backup_and_can_change_nothing(consortium, tmp_path, refused_ports):
     file = consortium.files["n1"]
     summary = json.loads(run("backup", tmp_path / "backup", "--client-config", file, "-o", "json"))
     assert summary["confirmed"] and summary["keys"] >= 1
+    assert refused_ports.isdisjoint(consortium.http.values())
     assert "have signed the same state" in run("verify", "--client-config", file, code=1)
     with configured.trusting(trust := Trust.of_client_file(file)):
         at = peer_address(trust.ports.addresses[2], 2)

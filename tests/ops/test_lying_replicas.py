@@ -26,7 +26,7 @@ from comitia.node.admin.event_log import NodeEvent
 from comitia.node.admin.fault_tolerance import is_link_down
 from comitia.node.admin.peer_api import for_client
 from comitia.node.admin.status import NodeStatus, PeerStatus
-from comitia.node.tls.keyring import Keyring, generate
+from comitia.node.tls.keyring import Keyring, generate, public_text
 from comitia.ops import admin_requests, leadership, membership, status_requests
 from comitia.ops.backup import _predates_signatures
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, service_addresses
@@ -343,5 +343,13 @@ def test_the_tools_follow_a_change_of_members_beyond_client_toml(replicas, tmp_p
     monkeypatch.setattr(status_requests, "call", at_peer_port)
     file, members = tmp_path / "client.toml", {id: Address(f"host{id}", 7101) for id in IDS}
     write_client_file(file, "demo", members, replicas.directory, "c1")
-    status = CliRunner().invoke(main, ["status", "--client-config", str(file)]).output
-    assert status.startswith(HEALTHY) and " n5 " in status
+    certificates = Keyring(replicas.directory, 1).certificates
+
+    def status_with(*ids):
+        kept = {id: certificates[id] for id in (-1, *ids)}
+        (replicas.directory / "members.pem").write_text(public_text(kept))
+        return CliRunner().invoke(main, ["status", "--client-config", str(file)]).output
+
+    for status in (status_with(1, 2, 3, 4, 5), status_with(1, 2, 3, 5)):
+        assert status.startswith(HEALTHY) and " n5 " in status
+    assert "n4 is missing from the keys" in status_with(1, 2, 3)

@@ -209,7 +209,7 @@ class Keyring:
     def follow_record(self, recorded: RecordedKeys) -> None:
         """From now on trust the `recorded` certificates, no other client, and no revoked key.
 
-        `members.pem` follows, for the owner's commands and clients, and for a restored cluster.
+        `members.pem` follows, for the owner's commands and clients.
         """
         self._recorded, stored = recorded, self.certificates
         try:

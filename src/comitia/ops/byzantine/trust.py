@@ -45,19 +45,22 @@ class Trust:
         """Trust the members in a client.toml.  Raises ConfigError and KeysError.
 
         If they are too few to outvote a liar, and there are enough certificates, all those count.
+        So they do if a listed replica has none any more, as after its removal from the record.
         """
         from comitia.bft.client_file import parse_client_file
         from comitia.clients.peer_ports import PeerPorts
 
         file = parse_client_file(path)
         known, members = cls.of_keys(Path(file.keys)), file.addresses()
-        if missing := members.keys() - known.keys.keys():
+        missing = members.keys() - known.keys.keys()
+        if missing and max_faulty(len(known.keys)) < max(1, max_faulty(len(members))):
             raise KeysError(f"n{min(missing)} is missing from the keys {known.source}")
         incomplete = max_faulty(len(known.keys)) and not max_faulty(len(members))
-        keys = known.keys if incomplete else {id: known.keys[id] for id in members}
-        replicas = [f"n{id}" for id in dict.fromkeys([*members, *known.keys])]
+        keys = known.keys if incomplete or missing else {id: known.keys[id] for id in members}
+        addresses = {id: at for id, at in members.items() if id not in missing}
+        replicas = [f"n{id}" for id in dict.fromkeys([*addresses, *known.keys])]
         key = _first_key(Path(file.keys), [*replicas, *file.clients])
-        return cls(keys, known.source, file.cluster, PeerPorts(file.cluster, members, key))
+        return cls(keys, known.source, file.cluster, PeerPorts(file.cluster, addresses, key))
 
     @property
     def needed(self) -> int:
