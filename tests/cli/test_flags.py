@@ -15,7 +15,7 @@ from comitia.cli.support.renamed_option import RenamedOption
 
 MEANINGS = {
     "--clients": ("the number of clients", "bench sim"),
-    "--cluster-name": ("the name of a cluster", "gateway rescue restore serve"),
+    "--cluster-name": ("the name of a cluster", "gateway receipt rescue restore serve"),
     "--config": ("the configuration file", "check config explore gateway serve trace"),
     "--constant": ("a constant of a specification", "check explore trace"),
     "--data": ("where nodes keep data", "bench doctor mysql rescue restore serve torture up"),
@@ -32,7 +32,7 @@ MEANINGS = {
     "--members": ("the peer addresses of all members", "gateway mysql serve"),
     "--node": ("the HTTP address of a running node", "mysql record"),
     "--nodes": ("the number of nodes", "rescue restore sim torture up"),
-    "--object": ("the class of a replicated object", "rescue serve up"),
+    "--object": ("the class of a replicated object", "receipt rescue serve up"),
     "--options": ("the options of the protocol", "bench serve torture up"),
     "--output": ("the format of the output", "history quorums trace"),
     "--password-file": ("the cluster's password", "gateway serve up"),

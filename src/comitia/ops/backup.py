@@ -217,7 +217,7 @@ def _take_certified(replicas: ReplicaStatuses, where: dict[int, str], part: Path
     """Write a backup that f + 1 Byzantine replicas have signed to `part`."""
     trust = replicas.trusted_voters
     at_peer_ports = {id: at for id, at in where.items() if replica_at(at) is not None}
-    if len(at_peer_ports) >= 2 * trust.needed - 1:
+    if len(at_peer_ports) >= replicas.agreed.quorum:
         where = at_peer_ports  # a liar could close its peer port in order to get the password
     for attempts_left in reversed(range(CERTIFY_ATTEMPTS)):
         try:
