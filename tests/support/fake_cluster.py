@@ -19,6 +19,8 @@ from comitia.system.addresses import Address
 class Member(Replica):
     """A stub with the parts of a replica that the service reads."""
 
+    forwards_reads = True
+
     def __init__(self, id: NodeId, cluster: Cluster) -> None:
         super().__init__(id)
         self._cluster = cluster

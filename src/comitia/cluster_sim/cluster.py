@@ -36,7 +36,7 @@ from comitia.cluster_sim.state_checks import StateChecks
 from comitia.cluster_sim.thresholds import Threshold, bind, bindings
 from comitia.cluster_sim.workstation import Workstation
 from comitia.cluster_sim.world import SUBNET, Machine, World
-from comitia.frontends.registry import frontends_of, keeps_log, server_factory
+from comitia.frontends.registry import frontends_of, has_read_option, server_factory
 from comitia.kernel import Protocol
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileError
@@ -389,7 +389,7 @@ class SimulatedCluster:
         config = Config.from_values(
             settings_of(id, self.protocol, self._drawn, self._settings) | self._placed_settings(id)
         )
-        if config.reads != "stale" and keeps_log(self.protocol) and self.protocol.keys is None:
+        if config.reads != "stale" and has_read_option(self.protocol):
             config.options = {"reads": config.reads, **config.options}
         return config
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from comitia import protocols
 from comitia.frontends.redis.frontend import RedisFrontend, redis_listener
-from comitia.kernel import Protocol, Replica
+from comitia.kernel import Node, Protocol, Replica
 from comitia.machines import quota_baseline
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis.stored_machine import StoredRedis
@@ -149,9 +149,13 @@ def server_factory(
     if not keeps_log(protocol):
         raise LookupError(
             f"{protocol.name} serves no clients: its nodes keep no log, as a `kernel.Replica` "
-            "does, and no registers; "
+            "or a node with a `View` does, and no registers; "
             f"those that do: {', '.join(servable_protocols())}"
         )
+    if not isinstance(protocol.make(1, (1, 2, 3)), Replica):
+        from comitia.kernel.replica_adapter import as_replicas
+
+        protocol = as_replicas(protocol)
     if protocol.keys is not None:
         from comitia.bft import ReplicaService, is_authorized
         from comitia.bft.messages import LEVEL
@@ -218,9 +222,22 @@ def min_cluster_size(protocol: Protocol) -> int:
 def keeps_log(protocol: Protocol) -> bool:
     """Return whether `protocol` replicates a log, and so can run any state machine."""
     try:
-        return isinstance(protocol.make(1, (1, 2, 3)), Replica)
+        node = protocol.make(1, (1, 2, 3))
     except ValueError:  # it cannot run with three members, so it is only for study
         return False
+    takes_requests = type(node).on_request is not Node.on_request
+    return isinstance(node, Replica) or (takes_requests and protocol.may_view_log)
+
+
+def has_read_option(protocol: Protocol) -> bool:
+    """Return whether `protocol` takes the option `reads`, which chooses a lease or a read index."""
+    if not keeps_log(protocol) or protocol.keys is not None:
+        return False  # among Byzantine members, none may answer a read alone
+    try:
+        protocol.make(1, (1, 2, 3), reads="index")
+    except TypeError:
+        return False
+    return True
 
 
 def servable_protocols() -> tuple[str, ...]:

@@ -49,6 +49,7 @@ class LeasingReplica(Replica):
     A subclass lists `promised_ms` last in `stable`.
     """
 
+    forwards_reads: ClassVar[bool] = True
     stable_optional: ClassVar[tuple[str, ...]] = ("promised_ms",)
     promised_ms: int
     """The longest timeout behind a promise that may still last."""

@@ -125,6 +125,13 @@ class Protocol:
     """
 
     @property
+    def may_view_log(self) -> bool:
+        """Whether `view` may be read as that of a log's member, provided that the nodes serve."""
+        if self.leader_invariants is not None:
+            return self.leader_invariants
+        return self.make_request is None and self.view is not plain_view
+
+    @property
     def equal_options(self) -> tuple[str, ...]:
         """The names of the options that must be equal on all members, sorted."""
         equal = (name for name, rule in self.uniformity.items() if isinstance(rule, Equal))

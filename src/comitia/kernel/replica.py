@@ -3,12 +3,13 @@ share.
 
 A replica serves `Propose` (on its leader), `Read` (on any member), `Compact`, `Reconfigure` and
 `Transfer`, delivers decided values in order of their slots, and sends and installs snapshots.
+A minimal one serves only `Propose`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, ClassVar, Final, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 from msgspec.structs import force_setattr
 
@@ -65,6 +66,12 @@ class Replica(Sections):
     """Whether a member that has lost its disk may take part again under its old number.
 
     If so, its host sets `forgotten` before the first start on the new disk.
+    """
+
+    forwards_reads: ClassVar[bool] = False
+    """Whether every member serves `Read`, and refuses one only for the moment.
+
+    If not, a host sends the reads that its node refuses or ignores through the log, like writes.
     """
 
     forgotten: bool
@@ -178,35 +185,40 @@ class Replica(Sections):
         for read in self.take_questions():
             out.refuse(read, reason)
 
-    # The requests that every log serves: `comitia.kernel.request` explains each.
+    # The requests to a log, of which only `Propose` is required: `comitia.kernel.request` explains
+    # each.
 
     def on_propose(self, request: Propose, out: Out) -> None:
         raise NotImplementedError
 
     def on_read(self, request: Read, out: Out) -> None:
-        raise NotImplementedError
+        out.refuse(request, f"{type(self).__name__} has no read index")
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        raise NotImplementedError
+        out.refuse(request, f"{type(self).__name__} keeps its whole log")
 
     def on_reconfigure(self, request: Reconfigure, out: Out) -> None:
-        raise NotImplementedError
+        out.refuse(request, f"{type(self).__name__} has fixed members")
 
     def on_set_quorums(self, request: SetQuorums, out: Out) -> None:
         out.refuse(request, NEEDS_MAJORITIES)
 
     def on_transfer(self, request: Transfer, out: Out) -> None:
-        raise NotImplementedError
+        out.refuse(request, f"{type(self).__name__} does not hand over its leadership")
 
-    @property
-    def leader(self) -> NodeId | None:
-        """The member to send proposals to, as far as this node knows; its own id when it leads."""
-        raise NotImplementedError
+    if TYPE_CHECKING:  # a subclass may have a property, or assign to an attribute
+
+        @property
+        def leader(self) -> NodeId | None:
+            """The member to send proposals to, as far as this node knows; its id when it leads."""
+
+    else:
+        leader = None
 
     @property
     def snapshot_slot(self) -> Slot:
         """The last log slot that this node's snapshot covers; 0 if it has no snapshot."""
-        raise NotImplementedError
+        return 0
 
     @property
     def decided_slot(self) -> Slot:

@@ -182,6 +182,9 @@ class Delivery(NodeState):
             self.operations.refused(token, reason)
         elif isinstance(request, Compact):
             log.warning("compaction refused", reason=reason)
+            if self.storage.stuck is None and not self.snapshot_slot:
+                # The node keeps its whole log, but earlier versions of its state can go.
+                self.snapshots.compaction.rewrite_log()
         elif isinstance(request, Propose) and request.value.startswith(MARKER_PREFIX):
             log.info("marker refused", reason=reason)  # the other replicas propose it too
         else:

@@ -63,6 +63,11 @@ class LocalMember:
         return self.id if self._node.relays else self._node.leader
 
     @property
+    def forwards_reads(self) -> bool:
+        """See `Replica.forwards_reads`."""
+        return self._node.forwards_reads
+
+    @property
     def is_synced(self) -> bool:
         """Whether the leader's lease proves that this member has applied every decided value."""
         index = self._node.leased_read_index(time.since_boot_ns() // 1000)

@@ -10,7 +10,8 @@ All reads of a turn form one batch, which waits in up to four stages:
 | `_awaiting_disk` | its data, if they are not in memory (`comitia.service.prefetching`) |
 
 Stale reads skip the second and third stage.  If a key has expired, the batch goes through the log
-instead, since only an entry may remove that key.
+instead, since only an entry may remove that key.  So does a batch to which a protocol without
+`Replica.forwards_reads` gives no read index.
 """
 
 from __future__ import annotations
@@ -136,9 +137,17 @@ class Reads:
             self._awaiting_log.append((index, reads))
 
     def on_refused(self, token: int) -> None:
-        """Handle the protocol's refusal of the request with `token`; `tick` repeats it."""
-        if token in self._awaiting_index:
-            self._awaiting_index[token].asked_ms = 0
+        """Handle the protocol's refusal of the request with `token`."""
+        if token not in self._awaiting_index:
+            return
+        if self._member.forwards_reads:
+            self._awaiting_index[token].asked_ms = 0  # `tick` repeats it
+        else:
+            self._send_through_log(token)
+
+    def _send_through_log(self, token: int) -> None:
+        self._writes.add_batch(self._awaiting_index.pop(token))
+        self._member.wake()
 
     def execute_ready(self) -> None:
         """Execute the reads whose index this member has applied, and those whose data are here."""
@@ -174,8 +183,12 @@ class Reads:
         for reads, outcome in self._take_older(cutoff_ms, refusal):
             self._replies.fail(reads, outcome)
         for token, reads in [*self._awaiting_index.items()]:
-            if reads.asked_ms < now_ms - RESEND_MS:
+            if reads.asked_ms >= now_ms - RESEND_MS:
+                continue
+            if self._member.forwards_reads:
                 self._request_index(self._awaiting_index.pop(token), now_ms)
+            else:
+                self._send_through_log(token)
 
     def _take_older(
         self, cutoff_ms: int, refusal: NotExecuted

@@ -442,6 +442,8 @@ class ReplicatedService(BaseService):
                 batch, None if own_batch is None else own_batch.on_replies
             )
             if own_batch is not None:
+                if not batch.commands and own_batch.pending.syncs:  # barriers without a read index
+                    own_batch.on_replies(())
                 self.replies.executed(own_batch, replies, reads=False)
         elif batch.origin != self.member:
             return

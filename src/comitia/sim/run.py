@@ -15,7 +15,6 @@ from comitia.kernel import ByzantineFaults, Invariant, Node, NodeId, Protocol, V
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.leader_invariants import derive_invariants
 from comitia.kernel.node_contract import check_attribute_types
-from comitia.kernel.protocol import plain_view
 from comitia.kernel.uniformity import Free
 from comitia.options import as_text, parse_stored
 from comitia.quorums.rules import rule_describing
@@ -221,10 +220,9 @@ def build(
 
 def reads_view(protocol: Protocol, settings: Settings) -> bool:
     """Return whether the simulator takes the `View` of `protocol` for that of a log's member."""
-    if protocol.leader_invariants is not None:
-        return protocol.leader_invariants
-    has_log = protocol.make_request is None and serves_clients(protocol, settings)
-    return has_log and protocol.view is not plain_view
+    return protocol.may_view_log and (
+        bool(protocol.leader_invariants) or serves_clients(protocol, settings)
+    )
 
 
 def invariants_of(protocol: Protocol, settings: Settings) -> tuple[Callable[[], Invariant], ...]:

@@ -42,6 +42,7 @@ class Requests(Section):
     """
 
     relays = True
+    forwards_reads = True
 
     # The client.
 

@@ -35,7 +35,7 @@ def check(file: Path) -> None:
     start with these settings, the output names the line and the exit code is 2.
     """
     from comitia.cli.support.object_loader import protocol_named
-    from comitia.frontends.registry import config_class, frontends_of, keeps_log
+    from comitia.frontends.registry import config_class, frontends_of, has_read_option, keeps_log
     from comitia.kernel.placement import Placement
     from comitia.node.features import NO_PLACEMENTS
     from comitia.node.listener_security_check import check_protected
@@ -58,7 +58,7 @@ def check(file: Path) -> None:
         if config.tls:
             data = Path(config.data)
             certificates = Certificates(Path(config.tls), {config.node}, data=data)
-        if config.reads != "stale" and trusts_leader:
+        if config.reads != "stale" and has_read_option(protocol):
             config.options.setdefault("reads", config.reads)
         chosen = options(config, protocol)
     except (ValueError, TypeError) as error:

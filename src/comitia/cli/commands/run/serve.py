@@ -72,7 +72,7 @@ def command(path: Path | None, byzantine: str, **flags: Any) -> None:
     have other names there: node and cluster.
     """
     with collector.paused():
-        from comitia.frontends.registry import has_disk_store, keeps_log, server_factory
+        from comitia.frontends.registry import has_disk_store, has_read_option, server_factory
 
     if not __debug__:
         raise click.UsageError("python -O removes the checks this program relies on; run without")
@@ -106,8 +106,7 @@ def command(path: Path | None, byzantine: str, **flags: Any) -> None:
     # A member that has lost the library of its store starts all the same, and stalls only Redis.
     if not has_disk_store(config):
         check_store(config.store, protocol)
-    if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:
-        # Byzantine protocols have no such option: no member may answer a read alone.
+    if config.reads != "stale" and has_read_option(protocol):
         config.options.setdefault("reads", config.reads)
     liars = liars_in(byzantine, protocol, (*config.initial_members(), config.node))
     logs_to_stderr(config)
