@@ -27,6 +27,7 @@ from comitia.kernel import (
     Request,
     Slot,
     Timer,
+    View,
 )
 from comitia.kernel.error_origin import locate_error
 from comitia.kernel.node_contract import ImmutabilityCheck, LawBroken, check_message
@@ -112,6 +113,14 @@ class Cluster:
         """Hosts with an empty or outdated disk: invariants ignore them, peers must refuse them."""
         self.rejoining: set[NodeId] = set()
         """Hosts that lost their disk where the protocol tolerates it: their nodes rejoin."""
+        self.trusted_view: Callable[[Any], View] | None = None
+        """The protocol's view, if the protocol vouches for the leader that it names."""
+
+    def leader_of(self, node: Node | None, default: NodeId | None = None) -> NodeId | None:
+        """Return the leader according to `node`, or `default` if its protocol names none."""
+        if self.trusted_view is not None:
+            return self.trusted_view(node).leader
+        return getattr(node, "leader", default)
 
     # A subclass provides these.
 
@@ -477,7 +486,7 @@ class Cluster:
             )
             return
         relays = getattr(node, "relays", False)
-        leader = host.id if relays else getattr(node, "leader", host.id)
+        leader = host.id if relays else self.leader_of(node, default=host.id)
         if leader is None:
             self.retry(op, refused=True)
             return

@@ -18,6 +18,7 @@ from comitia.kernel.node_contract import check_attribute_types
 from comitia.kernel.uniformity import Free
 from comitia.options import as_text, parse_stored
 from comitia.quorums.rules import rule_describing
+from comitia.sim.faults.aimed import draw_aimed_faults
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.catalogue import Tool, current_name, released_name
 from comitia.sim.faults.kinds import ALL, LASTING, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
@@ -210,6 +211,10 @@ def build(
         sim.injector.start_quorum_operator = partial(QuorumOperator(sim).run, protocol.quorum_needs)
     if "system" in user_options:  # faults must leave one of its quorums, and not a majority
         sim.injector.quorums.requested = [rule_describing(user_options["system"])]
+    if reads_view(protocol, settings):
+        sim.aimed_faults = draw_aimed_faults(sim, faults)
+    if protocol.leader_invariants:
+        sim.trusted_view = protocol.view
     sim.codec = protocol.codec
     sim.byzantine = protocol.byzantine
     sim.max_faulty = (
@@ -397,6 +402,6 @@ def latest_leader(protocol: Protocol, sim: Simulation) -> View | None:
     views = [
         protocol.view(node)
         for node in sim.nodes.values()
-        if (leader := getattr(node, "leader", 0)) == node.id or leader in sim.byzantine_ids
+        if (leader := sim.leader_of(node)) == node.id or leader in sim.byzantine_ids
     ]
     return max(views, key=lambda view: view.epoch) if views else None

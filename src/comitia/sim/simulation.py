@@ -18,6 +18,7 @@ from typing import Any, Final
 from comitia.kernel import (
     ByzantineFaults,
     Invariant,
+    Node,
     NodeId,
     Propose,
     Reconfigure,
@@ -44,6 +45,7 @@ from comitia.sim.events import (
     TIMER,
     TURN_END,
 )
+from comitia.sim.faults.aimed import AimedFaults
 from comitia.sim.faults.byzantine import Adversary
 from comitia.sim.faults.injector import FaultInjector
 from comitia.sim.faults.kinds import IDENTITY, Plan
@@ -101,6 +103,7 @@ class Simulation(Cluster):
         self.time_unit_us = 0
         self.base_timeout_ms = 0
         self.injector = FaultInjector(self, upgrade_options or {})
+        self.aimed_faults: AimedFaults | None = None
         self.faults_on = True
         self.struck: Counter[str] = Counter()
         """How often each kind of fault has struck; for most of the network's, on how many messages.
@@ -310,6 +313,30 @@ class Simulation(Cluster):
             self.event_number += 1
             heappush(self.heap, (duplicate_arrival, self.event_number, kind, host, src, message))
 
+    def hold_link(self, src: NodeId, to: NodeId, delay: int) -> None:
+        """Let no further message from `src` to `to` arrive within `delay` microseconds."""
+        link = src * self.link_stride + to
+        self.earliest_arrival[link] = max(self.earliest_arrival[link], self.time + delay)
+
+    def release_link(self, src: NodeId, to: NodeId, delay: int) -> None:
+        """Let the messages in flight from `src` to `to` arrive within `delay` microseconds."""
+        latest, host = self.time + delay, self.hosts[to]
+        self.earliest_arrival[src * self.link_stride + to] = latest
+        for index, (time, number, kind, receiver, sender, message) in enumerate(self.heap):
+            if kind == MESSAGE and receiver is host and sender == src and time > latest:
+                self.heap[index] = latest, number, kind, receiver, sender, message
+        heapify(self.heap)
+
+    def drop_messages(self, is_lost: Callable[[NodeId, NodeId], bool]) -> None:
+        """Drop the messages in flight for whose sender and receiver `is_lost` returns True."""
+        self.heap[:] = [
+            (time, number, kind, receiver, sender, message)
+            for time, number, kind, receiver, sender, message in self.heap
+            if kind not in (MESSAGE, FORWARD, SNAPSHOT) or not is_lost(sender, receiver.id)
+        ]
+        heapify(self.heap)
+        self.snapshot_transfers = {link for link in self.snapshot_transfers if not is_lost(*link)}
+
     def install_snapshot(self, host: Host, slot: Slot, state: Any) -> None:
         self.snapshots_installed[host.id] += 1
         super().install_snapshot(host, slot, state)
@@ -390,6 +417,11 @@ class Simulation(Cluster):
                 return
         self.end_turn(host)
 
+    def check_step(self, host: Host, node: Node) -> None:
+        super().check_step(host, node)
+        if self.aimed_faults is not None and self.faults_on and host.id in self.nodes:
+            self.aimed_faults.on_step(host, node)
+
     def on_write_queued(self, host: Host) -> None:
         instant = not self.mean_extra_sync_time and not self.min_sync_time
         if instant and self.disk_free_at[host.id] <= self.time and not host.pending_writes[1:]:
@@ -440,15 +472,7 @@ class Simulation(Cluster):
         """Drop all messages in flight to `host`, whose disk has been lost or replaced."""
         # These messages were meant for the old disk: a connection ends with its process, and a host
         # that returns with another disk needs a new handshake.
-        self.heap[:] = [
-            (time, number, kind, receiver, *arguments)
-            for time, number, kind, receiver, *arguments in self.heap
-            if receiver is not host or kind not in (MESSAGE, FORWARD, SNAPSHOT)
-        ]
-        heapify(self.heap)
-        self.snapshot_transfers = {
-            (src, to) for src, to in self.snapshot_transfers if to != host.id
-        }
+        self.drop_messages(lambda _, to: to == host.id)
 
     def call_later(
         self, mean_delay: int, callback: Callable[[Any], None], argument: Any, rng: Rng

@@ -218,10 +218,10 @@ class FaultInjector:
         side, _ = self._split_hosts()
         self.cut_off(side)
 
-    def cut_off(self, side: Collection[NodeId]) -> None:
-        """Partition the hosts of `side` from all others for a while."""
+    def cut_off(self, side: Collection[NodeId], duration: int = 0) -> None:
+        """Partition the hosts of `side` from all others, by default for a random `duration`."""
         pairs = {(a, b) for a in side for b in self.sim.hosts if b not in side}
-        self.cut_links(pairs | {(b, a) for a, b in pairs}, self.draw_duration())
+        self.cut_links(pairs | {(b, a) for a, b in pairs}, duration or self.draw_duration())
 
     def do_oneway(self) -> None:
         side, other_side = self._split_hosts()
@@ -424,9 +424,8 @@ class FaultInjector:
 
     def leaders(self) -> list[Host]:
         """The hosts whose node believes that it leads."""
-        return [
-            host for host in self.running_hosts() if getattr(host.node, "leader", None) == host.id
-        ]
+        sim = self.sim
+        return [host for host in self.running_hosts() if sim.leader_of(host.node) == host.id]
 
     def do_upgrade(self) -> None:
         """Begin a rolling upgrade in which all hosts get new, random protocol options.  In half of

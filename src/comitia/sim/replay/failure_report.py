@@ -291,6 +291,7 @@ def _new_replay(recording: Recording, replay_class: Callable[..., Cluster]) -> A
         recording.byzantine_ids,
     )
     replay.checks_contract, replay.codec = recording.checks_contract, recording.codec
+    replay.trusted_view = recording.trusted_view
     return replay
 
 

@@ -56,6 +56,9 @@ class Recording(Simulation):
             self.tape.append(Input(name, host.id, arguments, self.time, host.now))
         self.nesting_depth += 1
 
+    def _amend_input(self, **fields: Any) -> None:
+        self.tape[self._current_index] = self.tape[self._current_index]._replace(**fields)
+
     def _end_input(self) -> None:
         self.nesting_depth -= 1
 
@@ -128,7 +131,7 @@ class Recording(Simulation):
 
     def sync(self, host: Host, count: int) -> None:
         if self.nesting_depth:
-            self.tape[-1] = self.tape[-1]._replace(synced_at_once=True)
+            self._amend_input(synced_at_once=True)
         self._begin_input("sync", host, len(host.pending_writes) - count)
         super().sync(host, count)
         self._end_input()
@@ -139,12 +142,12 @@ class Recording(Simulation):
         self._end_input()
 
     def hold_turn(self, host: Host) -> None:
-        self.tape[-1] = self.tape[-1]._replace(turn_held=True)
+        self._amend_input(turn_held=True)
         super().hold_turn(host)
 
     def choose_index(self, host: Host, options: Sequence[Any]) -> int:
-        index, input = super().choose_index(host, options), self.tape[self._current_index]
-        self.tape[self._current_index] = input._replace(choices=(*input.choices, index))
+        index = super().choose_index(host, options)
+        self._amend_input(choices=(*self.tape[self._current_index].choices, index))
         return index
 
     def invoke(self, op: Op) -> None:
