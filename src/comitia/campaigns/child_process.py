@@ -34,6 +34,8 @@ from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import versions
 from comitia.campaigns.errors import CampaignError
 
+HAS_CHILDREN = hasattr(os, "fork")
+"""Whether this system has POSIX's processes and signals.  If not, the worker runs tasks itself."""
 IDLE_TIMEOUT_S = 600.0
 """A child process exits after this long without a task, since its driver may be gone."""
 STARTUP_TIMEOUT_S = 300.0
@@ -187,6 +189,8 @@ def run_in_child(setup: TaskEnvironment, task: bytes, timeout_s: float) -> TaskR
 
     This is the function that the executor (a process pool, Dask or Spark) calls on a worker.
     """
+    if not HAS_CHILDREN:
+        return _run_in_worker(setup.campaign, task)
     with _lock:
         if setup.campaign in _stopped:
             return TaskResult(lost="came after the end of its campaign")
@@ -208,6 +212,23 @@ def run_in_child(setup: TaskEnvironment, task: bytes, timeout_s: float) -> TaskR
             _children.remove(child)
     if not stays:
         child.end()
+    return answer
+
+
+def _run_in_worker(campaign: str, task: bytes) -> TaskResult:
+    """Run the pickled `task` in this thread, where no timeout can end it."""
+    from comitia.kernel.error_origin import USER_ERRORS
+
+    answer = TaskResult()
+    try:
+        function, arguments = _loads(task)
+        for item in function(*arguments):
+            answer.pickled += [] if item is None else [pickle.dumps(item)]
+            if campaign in _stopped:
+                answer.lost = "came after the end of its campaign"
+                break
+    except USER_ERRORS as error:
+        answer.raised = pickle.dumps(_for_driver(error))
     return answer
 
 
@@ -305,17 +326,22 @@ def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
     except MemoryError:
         return _LOST + b"found that memory was short"
     except USER_ERRORS as error:
-        if type(error).__module__.startswith("comitia."):
-            return _RAISED + pickle.dumps(error)
-        said = f"a task failed on {socket.gethostname()}: {locate_error(error)[1]}"
-        missing = ModuleNotFoundError | FileNotFoundError
-        remote = _setup is not None and not _setup.path
-        if remote and (isinstance(error, missing) or isinstance(error.__cause__, missing)):
-            said += (
-                "; data files and modules from elsewhere do not travel: the worker needs its own"
-            )
-        return _RAISED + pickle.dumps(CampaignError(said))
+        return _RAISED + pickle.dumps(_for_driver(error))
     return _DONE
+
+
+def _for_driver(error: BaseException) -> BaseException:
+    """Return the error of a task in a form that the driver can unpickle and print."""
+    from comitia.kernel.error_origin import locate_error
+
+    if type(error).__module__.startswith("comitia."):
+        return error
+    said = f"a task failed on {socket.gethostname()}: {locate_error(error)[1]}"
+    missing = ModuleNotFoundError | FileNotFoundError
+    remote = _setup is not None and not _setup.path
+    if remote and (isinstance(error, missing) or isinstance(error.__cause__, missing)):
+        said += "; data files and modules from elsewhere do not travel: the worker needs its own"
+    return CampaignError(said)
 
 
 def _check_modules() -> None:

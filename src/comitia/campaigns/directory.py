@@ -5,7 +5,6 @@ It locks the directory, records the run's parameters, and writes files atomicall
 
 from __future__ import annotations
 
-import fcntl
 import json
 import socket
 import uuid
@@ -33,6 +32,10 @@ def locked_directory(folder: str | Path, campaign: Mapping[str, Any]) -> Iterato
     another campaign, contains unrelated files, or is locked by another process.  An OSError in the
     `with` block also becomes a CampaignError.
     """
+    try:
+        import fcntl
+    except ImportError as error:
+        raise CampaignError(f"{folder}: a stored campaign needs Linux or macOS") from error
     path = Path(folder).absolute()
     wanted = json.loads(json.dumps({**campaign, "versions": versions()}, default=repr))
     try:

@@ -82,8 +82,8 @@ class _OutOfTimeError(BaseException):
 
 @contextmanager
 def _time_limit(seconds: float) -> Iterator[None]:
-    """Raise _OutOfTimeError in the block after `seconds`; this works only in the main thread."""
-    if threading.current_thread() is not threading.main_thread():
+    """Raise _OutOfTimeError in the block after `seconds`; only POSIX's main thread can do so."""
+    if threading.current_thread() is not threading.main_thread() or not hasattr(signal, "SIGALRM"):
         yield
         return
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import resource
+import mmap
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -91,10 +91,14 @@ OnProgress = Callable[[Progress], None]
 
 
 def resident_bytes() -> int:
-    """Return the resident memory of this process, or its peak where only that is available."""
+    """Return the resident memory of this process, its peak where only that is known, or else 0."""
     try:
         with open("/proc/self/statm") as statm:
-            return int(statm.read().split()[1]) * resource.getpagesize()
+            return int(statm.read().split()[1]) * mmap.PAGESIZE
     except OSError:
+        try:
+            import resource
+        except ImportError:
+            return 0  # Windows
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
         return peak if sys.platform == "darwin" else peak * 1024

@@ -156,7 +156,12 @@ def _choose_hashes(words: list[str]) -> None:
             **os.environ,
             "PYTHONHASHSEED": "1" if resumable else str(1 + os.urandom(1)[0]),
         }
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
+        command = [sys.executable, *sys.orig_argv[1:]]
+        if hasattr(os, "fork"):
+            os.execve(sys.executable, command, environment)
+        import subprocess  # on Windows, `execve` would not wait, and lose the exit code
+
+        sys.exit(subprocess.call(command, env=environment))
 
 
 def _print_version(context: click.Context, option: click.Parameter, wanted: bool) -> None:

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from comitia.system import seams
 from comitia.system.logging import Logger
 
-FULL: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
+FULL: int | None = None
 """On macOS `fsync` leaves data in the cache of the disk, which is lost in a power failure."""
+with suppress(ImportError):  # on Windows, `comitia sim` imports this module, and syncs nothing
+    import fcntl
+
+    FULL = getattr(fcntl, "F_FULLFSYNC", None)
+
 UNABLE: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
 """The errors of file systems that do not support a sync, such as those shared with a VM."""
 

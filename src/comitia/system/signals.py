@@ -10,12 +10,13 @@ from types import FrameType
 
 @contextmanager
 def stopping_like_ctrl_c() -> Iterator[None]:
-    """Within this context, SIGTERM and SIGHUP raise KeyboardInterrupt."""
+    """Within this context, SIGTERM and, where it exists, SIGHUP raise KeyboardInterrupt."""
 
     def stop(number: int, frame: FrameType | None) -> None:
         raise KeyboardInterrupt
 
-    before = {number: signal.signal(number, stop) for number in (signal.SIGTERM, signal.SIGHUP)}
+    numbers = [each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP")]
+    before = {number: signal.signal(number, stop) for number in numbers}
     try:
         yield
     finally:

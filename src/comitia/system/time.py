@@ -23,7 +23,9 @@ time_ns: Callable[[], int] = _real.time_ns
 sleep: Callable[[float], object] = partial(select.select, (), (), ())
 """Not `time.sleep`, which fails under the libfaketime with which `comitia torture` sets clocks."""
 
-since_boot_ns: Callable[[], int] = partial(
-    _real.clock_gettime_ns, getattr(_real, "CLOCK_BOOTTIME", _real.CLOCK_MONOTONIC)
+since_boot_ns: Callable[[], int] = (
+    partial(_real.clock_gettime_ns, getattr(_real, "CLOCK_BOOTTIME", _real.CLOCK_MONOTONIC))
+    if hasattr(_real, "clock_gettime_ns")  # not on Windows, where no member runs
+    else _real.monotonic_ns
 )
 """A clock that also counts while the machine is suspended: leases must not outlive a suspension."""

@@ -95,7 +95,7 @@ class ParallelBreadthFirst(BreadthFirst):
     ) -> None:
         """Prepare a search of `space` in `jobs` processes, by default one per core."""
         super().__init__(space, limits, on_progress)
-        self.jobs = jobs or cores()
+        self.jobs = (jobs or cores()) if hasattr(os, "fork") else 1
         self.pace = ForkPolicy()
 
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:

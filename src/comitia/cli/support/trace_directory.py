@@ -15,6 +15,9 @@ def default_trace_directory() -> Path:
     """Return this user's temporary directory for traces, creating it.  Raises ClickException."""
     try:
         shared = Path(tempfile.gettempdir())
+        if not hasattr(os, "getuid"):  # on Windows, each user has a temporary directory
+            (shared / "comitia-traces").mkdir(exist_ok=True)
+            return shared / "comitia-traces"
         directory = shared / f"comitia-traces-{os.getuid()}"
         if not os.path.lexists(directory):
             directory.mkdir(0o700, exist_ok=True)
