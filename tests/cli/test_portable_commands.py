@@ -8,7 +8,9 @@ import sys
 import pytest
 
 WITHOUT_POSIX = """
-import enum, json, os, signal, sys, time
+import enum, json, multiprocessing, os, signal, sys, time
+
+multiprocessing.set_start_method("spawn")
 
 for name in (
     "fcntl resource termios pwd grp pty tty curses syslog uvloop "

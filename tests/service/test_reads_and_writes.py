@@ -28,7 +28,7 @@ class Leader:
 
     id = proposer = 1
     applied = usable = 0
-    is_outside, has_reserve = False, True
+    is_outside, has_reserve, forwards_reads = False, True, True
 
     def now_ms(self) -> int:
         return NOW_MS
@@ -116,6 +116,18 @@ def test_an_overdue_index_is_requested_again_and_its_late_answer_ignored(parts: 
     parts.reads.on_index(second.token, 0)
     parts.reads.execute_ready()
     assert parts.outcomes == [None]
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_a_read_goes_through_the_log_if_the_protocol_has_no_index(parts, is_refused):
+    parts.member.forwards_reads = False
+    parts.read()
+    token = parts.submit_reads()
+    if is_refused:
+        parts.reads.on_refused(token)
+    else:
+        parts.reads.tick(NOW_MS + RESEND_MS + 1, 0, NO_ANSWER)
+    assert (parts.reads.take_requests(), parts.writes.queued) == ([], 1)
 
 
 def test_a_read_goes_through_the_log_if_a_key_has_expired(parts: Parts) -> None:

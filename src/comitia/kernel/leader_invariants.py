@@ -145,16 +145,7 @@ def derive_invariants(
 
     With `warn`, the simulator reports a violation as a warning, and continues the run.
     """
-    latest: list[Any] = [None, None]
-
-    def shared_view(node: Any) -> View:
-        # The invariants get the same copy of a node in turn, and nobody changes that copy.
-        if node is not latest[0]:
-            latest[:] = node, view(node)
-        found: View = latest[1]
-        return found
-
     return tuple(
-        type(base.__name__, (base,), {"__doc__": base.__doc__, "view": shared_view, "warns": warn})
+        type(base.__name__, (base,), {"__doc__": base.__doc__, "view": view, "warns": warn})
         for base in LEADER_INVARIANTS
     )

@@ -19,7 +19,8 @@ a member may seed that one alike on all members, whose elections would then alwa
 secure: Random = SystemRandom()
 """Draws what others must not be able to predict."""
 
-os.register_at_fork(after_in_child=jitter.seed)
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(after_in_child=jitter.seed)
 
 
 def random() -> float:

@@ -123,7 +123,7 @@ class AimedFaults:
             self.sim.hold_link(candidate, peer, 1000 * self.sim.time_unit_us)
 
     def _release_candidate(self, leader: NodeId) -> None:
-        """Let the held requests reach the followers of `leader`, of whom their sender is unaware."""
+        """Let the held requests reach the followers of `leader`, which may restart first."""
         sim, candidate, self.silenced = self.sim, self.silenced, None
         assert candidate is not None
         sim.hold_link(leader, candidate, 1000 * sim.time_unit_us)
