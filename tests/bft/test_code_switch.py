@@ -17,6 +17,8 @@ from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine, v
 from comitia.bft.objects.program import program_of
 from comitia.node.application_interface import UnsavableState
 
+pytestmark = pytest.mark.heavy
+
 MEMBERS = (1, 2, 3, 4)
 FIRST = """
 import enum
@@ -257,15 +259,29 @@ def test_a_stored_constant_is_named(install):
 
 def test_a_replica_that_ran_out_of_stack_is_not_compared_until_it_is_certified(install):
     app = install(FIRST)
-    machine, node = founded(app), SimpleNamespace(snapshot=0)
+    machine = founded(app)
     differences = HonestDifferences(machine)
-    usual = differences.format(node)
+
+    def format_with(snapshot, signers):
+        return differences.format(SimpleNamespace(snapshot=snapshot, proof=signers, quorum=3))
+
+    usual = format_with(0, ())
     with pytest.raises(RecursionError):
         call(machine, app, "misuse", "recursion")
-    assert differences.format(node) != usual
-    differences.on_doubt(7, machine.code.format, 0)
-    assert differences.format(SimpleNamespace(snapshot=6)) != usual
-    assert differences.format(SimpleNamespace(snapshot=7)) == usual
+    assert format_with(0, ()) != usual
+    differences.on_doubt(7, machine.code.format)
+    assert usual not in (format_with(6, MEMBERS), format_with(7, (1, 2)))
+    assert format_with(7, (1, 2, 3)) == usual
+
+
+def test_code_that_cannot_be_imported_twice_runs_as_under_released_versions(install, monkeypatch):
+    monkeypatch.setattr(sys, "registered", [], raising=False)
+    app = install(FIRST + "import sys\nassert not sys.registered\nsys.registered.append(1)\n")
+    machine = replica(app)
+    assert "second import raises AssertionError" in machine.store.obstacle
+    for id in (1, 2):
+        machine.count_vote(id, 1, machine.initial, MEMBERS)
+    assert call(machine, app, "place", app.Order("a")) == "helo [Order(item='a')]"
 
 
 PROBE = """

@@ -153,6 +153,19 @@ class CodeStore:
         self.has_agreed = self._kept.get(FIRST) is not None
         """Whether this replica has ever seen its cluster agree on code."""
 
+    @cached_property
+    def obstacle(self) -> str:
+        """Why the installed code could never be replaced if it came into force, or ""."""
+        obstacle = "" if self.installed.digest else "the class has no source file"
+        if not obstacle and seams.simulator is None:
+            try:
+                Program(self.installed.program.source)
+            except Exception as error:  # noqa: BLE001 - the program's modules may raise anything
+                obstacle = f"a second import raises {type(error).__name__}: {error}"
+        if obstacle:
+            log.warning(f"the replicas cannot agree on this code: {obstacle}")
+        return obstacle
+
     def keep_installed(self) -> bool:
         """Store a copy of the installed code, which a later start may need; False if that fails."""
         if not (name := self.installed.digest) or self._kept_source(name) is not None:
@@ -201,6 +214,8 @@ class CodeStore:
     def before_agreement(self) -> Code:
         """Return the code for the part of the log in which the cluster has agreed on none."""
         first = self._kept.get(FIRST) or self.installed.digest
+        if first == self.installed.digest and self.obstacle:
+            self.installed.program.is_common = False  # its only import has to do
         return self.get(first, common=False) or self.installed
 
     def _source(self, name: str) -> Source | None:

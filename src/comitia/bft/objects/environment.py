@@ -65,19 +65,22 @@ class Environment:
 environment: Final = Environment()
 
 
-def prepare_process(data: Path) -> None:
-    """Set up this process for the replica in `data`, before it imports the class.
+def prepare_process(data: Path, may_write: bool = True) -> None:
+    """Set up this process for the log of the replica in `data`, before it imports the class.
 
     Python chooses its hash seed at its start, so this may execute the command line anew.
     """
-    code = data / datadir.CODE
-    is_released = (data / datadir.OBJECT).is_file() and not code.exists()
-    given = os.environ.get(SEED_VARIABLE, "")
-    if is_released and given.isdigit() and given != COMMON_SEED:  # its log may depend on that seed
-        code.mkdir(0o750)
-        write_atomically(code / SEED_FILE, given, 0o640)
-    seed = (code / SEED_FILE).read_text("ascii").strip() if (code / SEED_FILE).exists() else ""
-    if given != (seed := seed or COMMON_SEED):
+    file = data / datadir.CODE / SEED_FILE
+    is_released = (data / datadir.OBJECT).is_file() and not file.parent.exists()
+    given, seed = os.environ.get(SEED_VARIABLE, ""), COMMON_SEED
+    if file.exists():
+        seed = file.read_text("ascii").strip()
+    elif is_released and given.isdigit() and given != seed:  # its log may depend on that seed
+        seed = given
+        if may_write:
+            file.parent.mkdir(0o750)
+            write_atomically(file, seed, 0o640)
+    if given != seed:
         variables = os.environ | {SEED_VARIABLE: seed}
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], variables)
     environment.take_over()

@@ -2,8 +2,8 @@
 
 A replica signs its results together with a *format*, and is compared only with replicas of the same
 one.  The format names its code and its environment.  It also names any recent event at which
-correct replicas may differ, such as a lack of memory, until others have certified a later snapshot
-of this replica.  If they certify another snapshot instead, this replica fetches theirs.
+correct replicas may differ, such as a lack of memory, until a quorum has signed a later snapshot
+of this replica.  If f + 1 others sign another one instead, this replica fetches theirs.
 
 A liar gains nothing by signing another format, because it could as well leave its lies unsigned.
 """
@@ -36,17 +36,17 @@ class HonestDifferences:
     def format(self, replica: PbftReplica) -> str:
         """Return what this replica's results depend on, besides the log and Comitia's build."""
         machine = self._machine
-        if replica.snapshot < self._doubt_slot:
+        # A quorum, since a liar would gladly certify a wrong state, and so expose this replica.
+        if replica.snapshot >= self._doubt_slot and len(replica.proof) >= replica.quorum:
+            self._doubt_slot = 0
+        if self._doubt_slot:
             return f" {machine.code.format} after {self._earlier_format}"
         # A reply is signed before `on_doubt` hears of its slot.
         return f" {machine.code.format}" + " after this request" * machine.may_differ
 
-    def on_doubt(self, slot: Slot, earlier_format: str, snapshot: Slot) -> None:
-        """Note that replicas may differ after `slot`, before which the code had `earlier_format`.
-
-        `snapshot` is the slot of this replica's certified snapshot.
-        """
-        if snapshot >= self._doubt_slot:
+    def on_doubt(self, slot: Slot, earlier_format: str) -> None:
+        """Note that replicas may differ after `slot`; until then the code had `earlier_format`."""
+        if not self._doubt_slot:
             self._earlier_format = earlier_format
         self._machine.may_differ, self._doubt_slot = False, slot
 
@@ -73,5 +73,6 @@ class HonestDifferences:
             return []
         if all(len(signers) <= replica.faults for signers in rivals):
             return []
-        self._next_poll_ms, self._idle_until_ms = now_ms + FETCH_REST_MS, now_ms + IDLE_FETCH_MS
+        self._next_poll_ms = now_ms + FETCH_REST_MS
+        self._idle_until_ms = now_ms + IDLE_FETCH_MS if self._machine.missing_code else 0
         return [FetchState()]

@@ -39,7 +39,7 @@ from comitia.protocols.pbft.state import VOTE_PREFIX, Permits, decode_canonical
 from comitia.system import seams
 
 VERSION_PREFIX = VOTE_PREFIX + b"\xc1version"
-REVOTE_MS = 2000
+CHECK_MS, REVOTE_MS = 50, 2000
 BLIND_REVOTE_MS = 10_000
 """The interval of votes at a replica that lacks the code in force, and so cannot count them."""
 
@@ -161,8 +161,11 @@ class ObjectService(ReplicaService):
     def objection_to_code(self, name: str) -> str:
         if not self._object.may_switch:
             return "the object has not begun, or a replica runs an earlier version of Comitia"
-        if name == self._store.installed.digest and not self._store.keep_installed():
-            return "this replica cannot store a copy of it: see its log"
+        if name == self._store.installed.digest and name != self.code_in_force:
+            if not self._store.keep_installed():
+                return "this replica cannot store a copy of it: see its log"
+            if self._store.obstacle:
+                return self._store.obstacle
         return self._object.rehearse(name)
 
     # Votes, which choose the code until the owners' record names it.
@@ -185,9 +188,11 @@ class ObjectService(ReplicaService):
         requests += self._differences.requests(self.host, self._replica)
         if seams.simulator is None and self.executes:
             self._diagnosis.poll(self._replica)
-        if elapsed_ms() >= self._next_vote_ms and (vote := self._due_vote()) is not None:
-            self._next_vote_ms = elapsed_ms() + (REVOTE_MS if self.executes else BLIND_REVOTE_MS)
-            requests.append(Propose(VERSION_PREFIX + msgspec.msgpack.encode(vote)))
+        if (now_ms := elapsed_ms()) >= self._next_vote_ms:
+            self._next_vote_ms = now_ms + CHECK_MS
+            if (vote := self._due_vote()) is not None:
+                self._next_vote_ms = now_ms + (REVOTE_MS if self.executes else BLIND_REVOTE_MS)
+                requests.append(Propose(VERSION_PREFIX + msgspec.msgpack.encode(vote)))
         return requests
 
     def _due_vote(self) -> VersionVote | None:
@@ -215,17 +220,20 @@ class ObjectService(ReplicaService):
     def _own_vote(self) -> tuple[int, bytes]:
         """Vote for the installed code, unless it is unfit."""
         machine, installed = self._object, self._store.installed
-        if not machine.header.version:
-            founder = self._store.get(installed.digest) or installed
-            return installed.version, vote_for(installed.digest, founder.initial)
-        if not machine.may_switch or not installed.digest:
+        version, name = machine.header.version, installed.digest
+        if not version:
+            founder = None if self._store.obstacle else self._store.get(name)
+            contents = machine.initial if founder is None else vote_for(name, founder.initial)
+            return installed.version, contents
+        if not machine.may_switch or (machine.header.code is UNSET and self._store.obstacle):
             return installed.version, b""
         if self._objection is None:
-            self._objection = self.objection_to_code(installed.digest)
+            self._objection = self.objection_to_code(name)
             if self._objection:
-                log.error(f"the installed code is unfit: {self._objection}", code=installed.digest)
-        is_unfit = self._objection or installed.digest in machine.failed_switch
-        return installed.version, b"" if is_unfit else vote_for(installed.digest)
+                log.error(f"the installed code is unfit: {self._objection}", code=name)
+        if self._objection or name in machine.failed_switch:
+            return version, b""
+        return installed.version, vote_for(name)
 
     # The log.
 
@@ -248,5 +256,4 @@ class ObjectService(ReplicaService):
             elif change is not None:
                 machine.switch(change.code)
         if machine.may_differ:
-            snapshot = self._replica.snapshot if self.member else 0
-            self._differences.on_doubt(slot, earlier_format, snapshot)
+            self._differences.on_doubt(slot, earlier_format)

@@ -60,7 +60,10 @@ def replicated_class(
     if data is not None and not embedded and _is_own_process():
         from comitia.bft.objects.environment import prepare_process
 
-        prepare_process(data)
+        try:
+            prepare_process(data, may_write=sys.argv[1] == "serve")
+        except (OSError, UnicodeDecodeError) as error:
+            raise click.UsageError(f"data: {error}") from error
     from comitia.bft.objects.machine import BftObjectMachine
     from comitia.embedded.lifecycle import check_class
 

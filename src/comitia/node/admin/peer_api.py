@@ -170,4 +170,7 @@ def for_client(status: NodeStatus) -> NodeStatus:
         else each
         for name, each in status.services.items()
     }
-    return msgspec.structs.replace(status, evidence=evidence, diagnosis="", services=services)
+    facts = {name: fact for name, fact in status.facts.items() if name != "code_problem"}
+    return msgspec.structs.replace(
+        status, evidence=evidence, diagnosis="", services=services, facts=facts
+    )
