@@ -46,6 +46,8 @@ HISTORY = [
 ]
 
 COMMANDS = [
+    ("lab start raft", 0, "raft-lab"),
+    ("lab check raft-lab --language en", 1, "Election (§5.2)"),
     ("sim raft --seeds 2 --steps 100", 0, "2 of 2 seeds clean"),
     ("sim raft --seeds 2 --folder kept", 2, "needs Linux or macOS"),
     ("check two_generals hopeful", 0, "open: comitia explore"),

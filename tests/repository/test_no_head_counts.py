@@ -12,8 +12,10 @@ HALVES = re.compile(r"(?<! 1 )/ 2\b|\b2 \* |\* 2\b|>> 1\b|else 2\)")
 HEADS = re.compile(r"voter|member|peer|follower|replica|acceptor|nodes|\bids\b|len\(lost|quorum")
 MAJORITY = re.compile(r"\b(Majority|reached_by_majority|Electorate)\(")
 
-UNCHECKED = ("quorums/", "protocols/", "sim/", "cluster_sim/")
-"""Protocols have mutants that count heads, and simulators choose faults by number."""
+UNCHECKED = ("quorums/", "protocols/", "sim/", "cluster_sim/", "lab/")
+"""Protocols have mutants that count heads, simulators choose faults by number, and the labs teach
+majorities.
+"""
 ALLOWED = {
     "bft/gateway.py": (1, "a client takes the median of 2f + 1 clocks"),
     "explorer/picture/redlock.py": (1, "Redlock needs majorities"),

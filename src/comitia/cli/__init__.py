@@ -52,7 +52,7 @@ TASKS = {
     "Query": ("sql",),
     "Lock": ("lock", "elect"),
     "Test": ("bench", "torture", "history", "sim", "check", "translate", "trace"),
-    "Study": ("explore", "quorums"),
+    "Study": ("explore", "lab", "quorums"),
 }
 """The subcommands for each task, the most used first, as `comitia --help` lists them."""
 

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from comitia.cli.support.output_format import output_option as output_option
 from comitia.cli.support.renamed_option import RenamedOption
 from comitia.clients.admin import credentials
 from comitia.node.config import ConfigError, password_in
@@ -224,15 +225,6 @@ endpoint_option = partial(
     help="Instead of --node: an address of the service itself.  May be repeated.",
 )
 """Returns the option `--endpoint`, given its released spelling as `formerly`."""
-
-output_option = click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["table", "json"]),
-    default="table",
-    help="A table for people, or JSON for programs.",
-)
-
 
 without_copies_option = click.option(
     "--without",

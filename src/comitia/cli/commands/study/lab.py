@@ -1,0 +1,134 @@
+"""`comitia lab`: write your own Paxos and Raft, and let stages check them."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from comitia.cli.support.output_format import output_option
+from comitia.lab import LANGUAGES, NAMES, load_lab
+
+if TYPE_CHECKING:
+    from comitia.lab.stage import Lab, Stage
+
+
+def _users_language() -> str:
+    locale = next(filter(None, map(os.environ.get, ("LC_ALL", "LC_MESSAGES", "LANG"))), "")
+    return "zh" if locale.startswith("zh") else "en"
+
+
+language_option = click.option(
+    "--language",
+    type=click.Choice(LANGUAGES),
+    default=_users_language,
+    help="The language of the reports.  [default: that of LANG]",
+)
+
+
+@click.group()
+def command() -> None:
+    """Write your own Paxos and Raft, and have them checked.
+
+    Example: comitia lab start paxos
+    """
+
+
+@command.command()
+@click.argument("name", type=click.Choice(NAMES))
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path), required=False)
+@language_option
+def start(name: str, folder: Path | None, language: str) -> None:
+    """Write a lab's skeleton and text into FOLDER, by default NAME-lab.
+
+    Example: comitia lab start raft
+    """
+    from comitia.lab.report import Reporter
+    from comitia.lab.runner import LabError, start_lab
+
+    lab, folder = load_lab(name), folder or Path(f"{name}-lab")
+    try:
+        start_lab(lab, folder)
+    except (LabError, OSError) as error:
+        raise click.ClickException(str(error)) from error
+    words = {"folder": shlex.quote(str(folder)), "file": lab.file_name, "count": len(lab.stages)}
+    click.echo(Reporter(lab, language).say("started", **words))
+
+
+@command.command()
+@click.argument("folder", type=click.Path(exists=True, path_type=Path), default=".")
+@click.option(
+    "--stage",
+    "wanted",
+    multiple=True,
+    metavar="STAGE",
+    help="Run only this stage, given by its name or number; may be repeated.",
+)
+@click.option("--keep-going", is_flag=True, help="Also run the stages after one that fails.")
+@language_option
+@output_option
+def check(
+    folder: Path, wanted: tuple[str, ...], keep_going: bool, language: str, output: str
+) -> None:
+    """Run the stages on the solution in FOLDER, until one fails.
+
+    The exit code is 0 if no stage fails, 1 if one does or the solution cannot be imported, and 2
+    if there is no solution.
+
+    Example: comitia lab check --stage figure-8
+    """
+    from comitia.lab.report import Reporter
+    from comitia.lab.runner import LabError, StageResult, Verdict, load_solution, run_stages
+
+    lab, path = _find_solution(folder)
+    stages, reporter = _select(lab, wanted), Reporter(lab, language)
+    results, error = [], None
+    try:
+        for result in run_stages(load_solution(lab, path), stages, keep_going):
+            results.append(result)
+            for line in reporter.lines(result, path) if output == "table" else ():
+                click.echo(line)
+    except LabError as cause:
+        results, error = [StageResult(stage, Verdict.NOT_RUN) for stage in stages], str(cause)
+    verdicts = [result.verdict for result in results]
+    score = {"passed": verdicts.count(Verdict.PASSED), "total": len(stages)}
+    if output == "json":
+        listed = [reporter.data(result, path) for result in results]
+        click.echo(json.dumps({"lab": lab.name, **score, "error": error, "stages": listed}))
+    else:
+        click.echo(error or reporter.say("score", **score))
+        if score["passed"] == len(lab.stages):
+            click.echo(reporter.say("finished"))
+    if error or Verdict.FAILED in verdicts:
+        raise SystemExit(1)
+
+
+def _find_solution(place: Path) -> tuple[Lab, Path]:
+    """Return the lab and the solution that the folder or file `place` holds."""
+    files = [place] if place.is_file() else sorted(place.iterdir())
+    labs = {lab.file_name: lab for lab in map(load_lab, NAMES)}
+    found = [file for file in files if file.name in labs]
+    if len(found) > 1:
+        raise click.UsageError(f"{place} holds several labs; try: comitia lab check {found[0]}")
+    if not found:
+        raise click.UsageError(
+            f"no {' or '.join(labs)} in {place}; name its folder, or: comitia lab start paxos"
+        )
+    return labs[found[0].name], found[0].resolve()
+
+
+def _select(lab: Lab, wanted: tuple[str, ...]) -> list[Stage]:
+    by_word = {
+        word: stage
+        for number, stage in enumerate(lab.stages, 1)
+        for word in (stage.name, f"{number}")
+    }
+    if unknown := [word for word in wanted if word not in by_word]:
+        listed = ", ".join(stage.name for stage in lab.stages)
+        raise click.UsageError(f"the lab {lab.name} has no stage {unknown[0]}, but {listed}")
+    chosen = [by_word[word] for word in wanted] or lab.stages
+    return [stage for stage in lab.stages if stage in chosen]

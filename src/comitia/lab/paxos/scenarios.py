@@ -1,0 +1,271 @@
+"""The scenarios of the Paxos lab.  Most end with two learners, so that Agreement judges them.
+
+`texts.toml` describes each scenario, for the student and for the reader of this file.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from comitia.kernel import NodeId
+from comitia.lab.director import Packet
+from comitia.lab.paxos.director import PaxosDirector
+
+LONG_MS = 3_000
+
+
+def one_proposer(run: PaxosDirector) -> None:
+    run.submit(run.ids[0])
+    run.await_learning(run.ids[0])
+    run.await_learning(*run.ids, rule="Learning")
+
+
+def bare_majority(run: PaxosDirector) -> None:
+    a = run.ids[0]
+    run.decide(a, *run.majority_with(a))
+
+
+def minority_proposes(run: PaxosDirector) -> None:
+    a, *minority = run.ids[: len(run.ids) // 2]
+    run.connect([a, *minority])
+    run.submit(a)
+    learned = run.wait(LONG_MS, lambda: any(map(run.has_learned, run.ids)))
+    run.require("Majority", "a value is learned, although no majority has heard of it", not learned)
+
+
+def minority_accepts(run: PaxosDirector) -> None:
+    a, *minority = run.ids[: len(run.ids) // 2]
+    accepts = run.prepare(a, *run.others(a))
+    if minority:
+        run.arrive(run.exchange(accepts, *minority) * 2)
+        run.exchange(accepts, *minority)
+    learned = any(map(run.has_learned, run.ids))
+    run.require("Majority", "a value is learned that only a minority has accepted", not learned)
+    run.reach(accepts)
+
+
+def messages_are_lost(run: PaxosDirector) -> None:
+    a = run.ids[0]
+    run.connect(run.ids, loses=lambda packet: run.one_in(2))
+    run.submit(a)
+    run.wait(LONG_MS // 3)
+    run.connect(run.ids)
+    run.await_learning(a)
+
+
+def second_proposer(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.choose(a, b)
+    run.decide(c, b)
+
+
+def highest_number_wins(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.reach(run.prepare(a, b))
+    run.choose(b, c)
+    if run.one_in(2):  # `a` promises a higher number than it has accepted
+        run.arrive(run.begin(c), a)
+    run.choose(run.rng.choose((a, c)), a, c)
+
+
+def acceptor_accepts_again(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.reach(run.prepare(a, b))
+    run.exchange(run.prepare(b, c), a)
+    run.choose(c, a)
+
+
+def three_values_are_reported(run: PaxosDirector) -> None:
+    a, b, c, d, e = run.ids
+    run.reach(run.prepare(a, d, e) and run.prepare(b, d, e))
+    run.choose(c, d, e)
+    run.choose(d, a, b)
+
+
+def minority_promises(run: PaxosDirector) -> None:
+    half = len(run.ids) // 2
+    (a, *minority), (b, *majority) = run.ids[:half], run.ids[half:]
+    run.choose(b, *majority)
+    run.exchange(run.prepare(a, *minority, copies=2), *run.others(a))
+
+
+def accept_after_promise(run: PaxosDirector) -> None:
+    _overtaken(run, restart=False)
+
+
+def _overtaken(run: PaxosDirector, restart: bool) -> None:
+    a, b, c = run.ids
+    of_a = run.prepare(a, b)
+    old = run.sent_to(b)
+    of_c = run.prepare(c, b)
+    run.reach(of_a and of_c)
+    if restart:
+        run.restart(b)
+    if run.one_in(2):
+        run.arrive(old)
+    for accepts in run.shuffled([of_a, of_c]):
+        run.exchange(accepts, b)
+
+
+def accept_without_prepare(run: PaxosDirector) -> None:
+    a, b, c, d, e = run.ids
+    of_a = run.prepare(a, b, c)
+    of_e = run.prepare(e, c, d)
+    run.reach(of_a and of_e)
+    run.exchange(of_e, b, d)
+    run.arrive(of_a, b)
+    run.choose(c, a, b)
+
+
+def promises_arrive_late(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.arrive(run.begin(a), b)
+    promises = [packet for packet in run.take() if packet.to == a]
+    run.choose(c, b)
+    for _ in range(4):
+        run.next_requests(a)
+    run.exchange(run.prepare(a, late=promises), b)
+
+
+def acceptances_arrive_late(run: PaxosDirector) -> None:
+    a, b, c, d, e = run.ids
+    run.reach(accepts := run.prepare(a, b, c))
+    if run.one_in(2):
+        run.exchange(accepts, b)
+    else:
+        run.arrive(accepts, b)
+    late = [packet for packet in run.history if (packet.src, packet.to) == (b, a)]
+    run.reach(of_e := run.prepare(e, c, d))
+    run.arrive(of_e, d)
+    run.next_requests(a)
+    run.exchange(run.prepare(a, b, c), c)
+    run.arrive(late)
+    text = f"n{a} learns a value, but no single proposal was accepted by a majority"
+    run.require("Majority", text, not run.has_learned(a))
+
+
+def promise_after_phase_1(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.reach(run.prepare(c, b))
+    run.reach(accepts := run.prepare(a, b))
+    prepares = [each for each in run.sent_to(c) if each.src == a and each not in accepts]
+    run.arrive(accepts, b)
+    acceptances = run.take()
+    if run.one_in(2):
+        run.exchange(prepares, c)
+    else:
+        run.submit(a)
+    again = run.take()
+    run.arrive(acceptances, a)
+    run.arrive([*again, *run.take()], run.rng.choose((b, c)))
+    run.choose(c, b)
+    run.choose(b, c)
+
+
+def acceptor_restarts(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.choose(a, b)
+    run.restart(b)
+    run.decide(c, b)
+
+
+def promise_and_restart(run: PaxosDirector) -> None:
+    _overtaken(run, restart=True)
+
+
+def number_and_restart(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.reach(run.prepare(a, b))
+    run.choose(b, c)
+    run.restart(c)
+    run.choose(c, a)
+
+
+def proposer_restarts(run: PaxosDirector) -> None:
+    a, b, _ = run.ids
+    run.reach(accepts := run.prepare(a, b))
+    promises = run.sent_to(a)
+    run.exchange(accepts, b)
+    run.take()
+    run.restart(a)
+    run.submit(a)
+    run.arrive(promises)
+    run.exchange(run.next_requests(a), *run.others(a))
+    run.decide(a, b)
+
+
+def everyone_restarts(run: PaxosDirector) -> None:
+    a = run.ids[0]
+    run.choose(a, *run.majority_with(a))
+    run.restart(*run.ids)
+    run.decide(b := run.rng.choose(run.ids), *run.majority_with(b))
+
+
+def proposers_duel(run: PaxosDirector) -> None:
+    for id in run.ids:
+        run.submit(id)
+        run.wait(run.rng.below(3))
+    run.await_learning(*run.ids)
+
+
+def proposer_dies(run: PaxosDirector) -> None:
+    a, *rest = run.ids
+    run.arrive(run.prepare(a, *rest), rest[0])
+    run.kill(a)
+    run.decide(rest[-1], *rest[:-1])
+
+
+def learner_missed_it(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.connect([a, b])
+    run.submit(a)
+    run.await_learning(a, b, rule="Learning")
+    run.wait(100)
+    run.decide(c, b)
+
+
+def random_rounds(run: PaxosDirector) -> None:
+    pending: list[list[Packet]] = []
+    for _ in range(run.rng.between(3, 7)):
+        proposer = run.rng.choose(run.ids)
+        if run.has_learned(proposer) or run.one_in(6):
+            run.restart(proposer)
+        late = run.rng.sample(past := run.sent_to(proposer), min(len(past), run.rng.below(3)))
+        pending.append(run.prepare(proposer, *run.majority_with(proposer), late=late))
+        for _ in range(run.rng.below(3)):
+            accepts = pending[-1] if run.one_in(2) else run.rng.choose(pending)
+            run.exchange(accepts, *run.rng.sample(run.ids, run.rng.between(1, len(run.ids) - 1)))
+        if run.one_in(3):
+            run.disturb()
+        if run.one_in(4):
+            run.restart(run.rng.choose(run.ids))
+    _everyone_learns(run)
+
+
+def random_messages(run: PaxosDirector) -> None:
+    """Deliver single messages in any order, those of a node to itself too."""
+    run.holds_own_messages = True
+    moves = [run.submit] * 3 + [run.restart, partial(_let_time_pass, run)]
+    for _ in range(run.rng.between(20, 90)):
+        run.take()
+        if not run.held or run.one_in(8):
+            run.rng.choose(moves)(run.rng.choose(run.ids))
+        elif run.one_in(8):
+            run.arrive([run.rng.choose(run.history)])
+        else:
+            run.arrive([run.held.pop(-1 - run.rng.below(min(len(run.held), 8)))])
+    run.holds_own_messages = False
+    _everyone_learns(run)
+
+
+def _let_time_pass(run: PaxosDirector, id: NodeId) -> None:
+    sent = len(run.history)
+    run.connect(clocks=[id])
+    run.wait(LONG_MS // 3, lambda: len(run.history) > sent)
+
+
+def _everyone_learns(run: PaxosDirector) -> None:
+    for id in run.shuffled(run.ids)[:2]:
+        if not run.has_learned(id):
+            run.decide(id, *run.majority_with(id))
+    run.arrive(run.held)

@@ -1,0 +1,99 @@
+"""The stages of the Paxos lab, in order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache, partial
+from typing import Any
+
+from comitia.kernel import Model, Network, Node, NodeId, Out, Propose, Protocol, Timer
+from comitia.lab.paxos import scenarios
+from comitia.lab.paxos.director import PaxosDirector, SingleDecree
+from comitia.lab.scenario_trial import scenario_trial
+from comitia.lab.stage import Lab, Stage, Trial
+from comitia.lab.tool_trials import search_trial
+
+ANY_SIZE = (3, 4, 5)
+
+
+def _trial(
+    script: Callable[[PaxosDirector], None], sizes: Sequence[int] = (3,), seeds: int = 24
+) -> Trial:
+    return scenario_trial(PaxosDirector, script, (SingleDecree,), sizes, seeds)
+
+
+def _models(protocol: Protocol) -> Iterator[Model]:
+    ids = (1, 2, 3)
+    for timeouts, crashes in ((0, 0), (1, 1)):
+        yield Model(
+            {id: partial(_counting_node, protocol, id, ids) for id in ids},
+            clients=(((1, Propose(b"x")),), ((2, Propose(b"y")),)),
+            within=partial(_within_timeouts, timeouts),
+            network=Network.SET,
+            crashes=crashes,
+            ends=lambda nodes: True,
+        )
+
+
+def _counting_node(protocol: Protocol, id: NodeId, ids: tuple[NodeId, ...]) -> Node:
+    """Return a node that counts its timeouts, since only the student knows its proposal numbers."""
+    node = protocol.make(id, ids)
+    node.__class__ = _counting_class(type(node))
+    return node
+
+
+@cache
+def _counting_class(base: Any) -> type[Node]:
+    def on_timer(self: Any, timer: Timer, out: Out) -> None:
+        self.timeouts_fired += 1
+        base.on_timer(self, timer, out)
+
+    return type(base.__name__, (base,), {"timeouts_fired": 0, "on_timer": on_timer})
+
+
+def _within_timeouts(timeouts: int, node: Any) -> bool:
+    return bool(node.timeouts_fired <= timeouts)
+
+
+STAGES = {
+    "one-value": (
+        _trial(scenarios.one_proposer, ANY_SIZE, 2),
+        _trial(scenarios.bare_majority, ANY_SIZE, 2),
+        _trial(scenarios.minority_proposes, ANY_SIZE, 2),
+        _trial(scenarios.minority_accepts, ANY_SIZE, 2),
+        _trial(scenarios.messages_are_lost, (3, 5), 8),
+    ),
+    "chosen-stays": (
+        _trial(scenarios.second_proposer),
+        _trial(scenarios.highest_number_wins, seeds=60),
+        _trial(scenarios.acceptor_accepts_again),
+        _trial(scenarios.three_values_are_reported, (5,), 40),
+        _trial(scenarios.minority_promises, (3, 5), 6),
+    ),
+    "promises": (
+        _trial(scenarios.accept_after_promise, seeds=40),
+        _trial(scenarios.accept_without_prepare, (5,)),
+        _trial(scenarios.promises_arrive_late),
+        _trial(scenarios.acceptances_arrive_late, (5,)),
+        _trial(scenarios.promise_after_phase_1, seeds=40),
+    ),
+    "restarts": (
+        _trial(scenarios.acceptor_restarts),
+        _trial(scenarios.promise_and_restart, seeds=40),
+        _trial(scenarios.number_and_restart),
+        _trial(scenarios.proposer_restarts),
+        _trial(scenarios.everyone_restarts, (3, 5), 12),
+    ),
+    "progress": (
+        _trial(scenarios.proposers_duel, (3, 5), 12),
+        _trial(scenarios.proposer_dies, (3, 5), 6),
+        _trial(scenarios.learner_missed_it, seeds=6),
+    ),
+    "search": (
+        _trial(scenarios.random_rounds, ANY_SIZE, 250),
+        _trial(scenarios.random_messages, seeds=600),
+        search_trial(_models, states=30_000),
+    ),
+}
+
+LAB = Lab("paxos", tuple(Stage(name, trials) for name, trials in STAGES.items()))

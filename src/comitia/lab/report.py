@@ -1,0 +1,170 @@
+"""Puts the result of a stage in words, for a student in English or Chinese, or as JSON data."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import tomllib
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from comitia.history.trace import TraceEvent, short
+from comitia.lab.runner import StageResult, Verdict
+from comitia.lab.stage import Finding, Lab
+from comitia.sim.tracing import STEP_KINDS
+
+MAX_LINES: Final = 60
+"""The most lines of a run that are printed; the trace has all of them."""
+LAST_STEPS: Final = 10
+"""Of a run that is not shrunk, so many last steps are printed even if they change no view."""
+SHOWN_FIELDS: Final = {
+    "role": "role",
+    "epoch": "term",
+    "leader": "leader",
+    "last": "last",
+    "committed": "commit",
+}
+"""The fields of a `View` that a run shows, each with its label."""
+MARKS: Final = {Verdict.PASSED: "✔", Verdict.FAILED: "✘", Verdict.SKIPPED: "-"}
+
+
+class Reporter:
+    """Reports on one lab in one language."""
+
+    def __init__(self, lab: Lab, language: str) -> None:
+        self.lab, self.language = lab, language
+        common, own = (
+            tomllib.loads((folder / "texts.toml").read_text("utf-8"))
+            for folder in (Path(__file__).parent, lab.resources)
+        )
+        self.texts = {table: common.get(table, {}) | own.get(table, {}) for table in common | own}
+
+    def say(self, phrase: str, **values: object) -> str:
+        """Return the fixed `phrase` of the lab's texts, with `values` filled in."""
+        return self._text("phrases", phrase).format(**values)
+
+    def data(self, result: StageResult, solution: Path) -> dict[str, Any]:
+        """Return `result` as JSON data; `solution` is the student's file."""
+        name = result.stage.name
+        remarks = [
+            self.say(remark.kind, trial=self._text("trials", trial), detail=remark.detail)
+            for trial, remark in result.remarks
+        ]
+        return {
+            "number": [stage.name for stage in self.lab.stages].index(name) + 1,
+            "name": name,
+            "title": self._text("stages", name),
+            "verdict": result.verdict.value,
+            "remarks": remarks,
+            "failure": result.finding and self._failure(result, result.finding, solution),
+        }
+
+    def lines(self, result: StageResult, solution: Path) -> Iterator[str]:
+        """Yield `result` as text; nothing for a stage that has not run."""
+        if result.verdict == Verdict.NOT_RUN:
+            return
+        data = self.data(result, solution)
+        yield f"{MARKS[result.verdict]} {data['number']:2}  {data['name']:14} {data['title']}"
+        yield from (f"      {remark}" for remark in data["remarks"])
+        if not (failure := data["failure"]):
+            return
+        yield ""
+        yield self.say("situation", **failure)
+        if failure["run"]:
+            yield self.say("shortest_run" if failure["shortest"] else "run")
+            yield from (f"  {line}" for line in failure["run"])
+        yield ""
+        for phrase in ("rule", "detail", "hint", *(["open"] if failure["open"] else [])):
+            yield self.say(phrase, **failure).replace("\n", "\n" + " " * 11)
+        yield ""
+
+    def _failure(self, result: StageResult, finding: Finding, solution: Path) -> dict[str, Any]:
+        rules, stage = self.texts["rules"], self.texts["stages"][result.stage.name]
+        rule = rules.get(finding.rule, rules["other"])
+        hint = f"hint_{self.language}"
+        command = result.trace and _shell_words(
+            ["comitia", "explore", _near(result.trace), "--protocol", f"{_near(solution)}:PROTOCOL"]
+        )
+        return {
+            "situation": self._text("trials", result.trial),
+            "rule": finding.rule,
+            "statement": rule[self.language],
+            "section": rule.get("section") or self.say("contract"),
+            "detail": finding.detail,
+            "hint": rule.get(hint) or stage[hint],
+            "shortest": finding.shortest,
+            "run": self._run(finding),
+            "trace": result.trace and str(result.trace),
+            "open": command,
+        }
+
+    def _run(self, finding: Finding) -> list[str]:
+        """Return the steps of the run.  Of one that is not shrunk, fold those without effect."""
+        steps = list(self._steps(finding.events, finding.shortest))
+        kept = [
+            index
+            for index, (_, has_effect) in enumerate(steps)
+            if finding.shortest or has_effect or index >= len(steps) - LAST_STEPS
+        ]
+        if len(kept) > MAX_LINES:
+            kept = kept[: MAX_LINES // 3] + kept[-2 * MAX_LINES // 3 :]
+        lines: list[str] = []
+        for previous, index in zip([-1, *kept], kept, strict=False):
+            if index - previous > LAST_STEPS:
+                lines.append(" " * 6 + self.say("folded", count=index - previous - 1))
+            lines.append(f"{index + 1:4}  {steps[index][0]}")
+        return lines
+
+    def _steps(self, events: Sequence[TraceEvent], shortest: bool) -> Iterator[tuple[str, bool]]:
+        """Yield each step as text, and whether it has an effect beyond sending messages."""
+        # A violation interrupts the last step, and so carries that step's changes.
+        last_step = next((each for each in reversed(events) if each.kind in STEP_KINDS), None)
+        for event in events:
+            if (event.kind == "start" and not event.text) or (
+                shortest and event.kind == "partition"
+            ):
+                continue
+            if text := _describe(event):
+                changes = self._changes(event)
+                if event is last_step and not changes:
+                    changes = self._changes(events[-1])
+                yield text + changes, bool(changes) or event.kind not in ("recv", "timer")
+
+    def _changes(self, event: TraceEvent) -> str:
+        """Describe how a step changes the view, or the attributes in a lab without leaders."""
+        changed = {} if event.kind == "start" else event.patch or {}
+        if self.lab.has_leader:
+            view = event.view or {}
+            changed = {label: view[name] for name, label in SHOWN_FIELDS.items() if name in view}
+        return f"  => {short(changed)}" if changed else ""
+
+    def _text(self, table: str, key: str) -> str:
+        return str(self.texts[table][key][self.language])
+
+
+def _describe(event: TraceEvent) -> str:
+    """Return `event` in words; "" for one that a printed run omits, such as a send."""
+    node, what = f"n{event.node}", short(event.what)
+    return {
+        "recv": f"{node} gets {what} from n{event.peer}",
+        "timer": f"{node} timer {what!r} fires",
+        "request": f"{node} is asked {what}",
+        "deliver": f"{node} delivers {what}",
+        "answer": f"{node} answers {what} with {event.text}",
+        "refuse": f"{node} refuses {what}",
+        "crash": f"{node} crashes",
+        "start": f"{node} restarts",
+        "note": f"{node} {event.text}" if event.node else "",
+        "partition": f"-- {event.text}",
+    }.get(event.kind, "")
+
+
+def _near(path: Path) -> str:
+    """Return `path` relative to the current directory, if it lies within it."""
+    return str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path)
+
+
+def _shell_words(words: list[str]) -> str:
+    return shlex.join(words) if os.name == "posix" else subprocess.list2cmdline(words)

@@ -1,0 +1,124 @@
+"""Runs a scenario with several seeds, and turns a failed run into a short trace."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Sequence
+from contextlib import redirect_stderr, redirect_stdout
+from functools import partial
+from typing import Final, TypeVar
+
+from comitia.history.trace import Header
+from comitia.kernel import Protocol
+from comitia.kernel.error_origin import USER_ERRORS
+from comitia.lab.director import Director, Unmet, Unreached
+from comitia.lab.observation import ObservedReplay, Rules
+from comitia.lab.stage import Finding, Remark, Solution, Trial
+from comitia.lab.watchdog import EndlessLoop
+from comitia.sim.determinism import CONTRACT_RULES
+from comitia.sim.log_invariants import Violation
+from comitia.sim.replay.shrink import Shrinker
+from comitia.sim.replay.tape import Input
+from comitia.sim.tracing import TracedReplay
+
+D = TypeVar("D", bound=Director)
+
+SHRINK_ATTEMPTS: Final = 2_000
+"""The most replays of one shrink, which then takes a few seconds."""
+
+
+def scenario_trial(
+    director: type[D],
+    script: Callable[[D], None],
+    rules: Rules,
+    sizes: Sequence[int] = (3,),
+    seeds: int = 8,
+) -> Trial:
+    """Return a trial that runs `script` with `seeds` seeds on a cluster of each of `sizes`."""
+
+    def run(solution: Solution) -> Finding | Remark | None:
+        unreached = 0
+        for size in sizes:
+            for seed in range(seeds):
+                cluster = director(solution.protocol, size, rules, seed)
+                cluster.checks_contract = seed == 0  # it doubles the cost of a step
+                try:
+                    cluster.revive(*cluster.hosts)
+                    script(cluster)
+                except Unreached:
+                    unreached += 1
+                except USER_ERRORS as error:
+                    return _explain(cluster, rules, error)
+        return Remark("unreached") if unreached == len(sizes) * seeds else None
+
+    return Trial(script.__name__, run)
+
+
+class _TracedRun(TracedReplay, ObservedReplay):
+    """An `ObservedReplay` that records a trace."""
+
+
+class _Printed(io.StringIO):
+    """Notes each line that a node prints in the trace of `run`."""
+
+    def __init__(self, run: _TracedRun) -> None:
+        super().__init__()
+        self._run, self._line = run, ""
+
+    def write(self, text: str) -> int:
+        *lines, self._line = (self._line + text).split("\n")
+        for line in lines:
+            self._run.record("note", self._run.input.host, text=f"prints: {line}")
+        return len(text)
+
+
+def _explain(failed: Director, rules: Rules, error: BaseException) -> Finding:
+    """Return the finding for the run `failed`, which has ended with `error`."""
+    protocol, size, tape = failed.protocol, len(failed.hosts), failed.tape
+    violation = failed.violation_from(error)
+    if isinstance(error, EndlessLoop):  # each replay of the last input would take a second
+        return _traced(protocol, size, rules, tape[:-1], violation)
+    # A value that was changed in place breaks some unrelated rule later, so look for that first.
+    new_replay = partial(_new_replay, protocol, size, rules)
+    replayed = new_replay(checks_contract=True).play(tape)
+    if replayed is None:
+        if not isinstance(violation, Unmet):
+            violation = Violation("Determinism", f"this happened only once: {violation}")
+        return _traced(protocol, size, rules, tape, violation)
+    checks_contract = replayed.invariant in CONTRACT_RULES
+    shrinker = Shrinker(partial(new_replay, checks_contract), replayed.invariant, SHRINK_ATTEMPTS)
+    if shrinker.failing_inputs(tape) is not None:
+        tape = shrinker.shrink(tape)
+    return _traced(protocol, size, rules, tape, replayed, shortest=True)
+
+
+def _new_replay(
+    protocol: Protocol, size: int, rules: Rules, checks_contract: bool
+) -> ObservedReplay:
+    replay = ObservedReplay(protocol, size, rules)
+    replay.checks_contract = checks_contract
+    return replay
+
+
+def _traced(
+    protocol: Protocol,
+    size: int,
+    rules: Rules,
+    tape: Sequence[Input],
+    violation: Violation,
+    shortest: bool = False,
+) -> Finding:
+    run = _TracedRun(protocol, size, rules, view=protocol.view)
+    run.checks_contract = violation.invariant in CONTRACT_RULES
+    with redirect_stdout(printed := _Printed(run)), redirect_stderr(printed):
+        replayed = run.play(tape)
+    if replayed is None:
+        run.record("violation", text=str(violation))
+    violation = replayed or violation
+    header = Header(
+        protocol=protocol.name,
+        source="simulator",
+        nodes=tuple(run.hosts),
+        promise=violation.invariant,
+    )
+    return Finding(violation.invariant, violation.text, header, run.trace, shortest)

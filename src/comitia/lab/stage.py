@@ -1,0 +1,81 @@
+"""The parts of a lab: stages, their trials, and the findings that a trial returns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from types import ModuleType
+from typing import Final
+
+from comitia.history.trace import Header, TraceEvent
+from comitia.kernel import Protocol
+
+SKIPPED: Final = "skipped"
+"""The kind of the `Remark` of a trial that this machine cannot run."""
+
+
+@dataclass(frozen=True)
+class Solution:
+    """A student's file, imported."""
+
+    path: Path
+    module: ModuleType
+    protocol: Protocol
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A broken rule, with the run that breaks it."""
+
+    rule: str
+    detail: str
+    header: Header | None = None
+    events: Sequence[TraceEvent] = ()
+    shortest: bool = False
+    """Whether the run was shrunk, or found by breadth-first search."""
+
+
+@dataclass(frozen=True)
+class Remark:
+    """A limit of a trial that has found nothing; the lab's texts put `kind` in words."""
+
+    kind: str
+    detail: str = ""
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One way to find a mistake: a scenario, random runs, a search or a real cluster."""
+
+    name: str
+    """The key of its description in the lab's texts."""
+    run: Callable[[Solution], Finding | Remark | None]
+
+
+@dataclass(frozen=True)
+class Stage:
+    """A part of a lab that a solution can pass without the code of the later parts."""
+
+    name: str
+    trials: tuple[Trial, ...]
+
+
+@dataclass(frozen=True)
+class Lab:
+    """A protocol to write, with its stages in order."""
+
+    name: str
+    stages: tuple[Stage, ...]
+    has_leader: bool = False
+    """Whether the nodes keep a log with a leader, so that their `View` is judged."""
+
+    @property
+    def file_name(self) -> str:
+        """The name of the file that the student edits."""
+        return f"my_{self.name}.py"
+
+    @property
+    def resources(self) -> Path:
+        """The directory with the lab's skeleton and texts."""
+        return Path(__file__).parent / self.name

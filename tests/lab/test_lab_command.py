@@ -1,0 +1,121 @@
+"""`comitia lab`, as a student and a teacher use it."""
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from lab_mistakes import RAFT, edited
+
+from comitia.cli import main
+from comitia.cli.commands.study import explore
+from comitia.lab import NAMES, load_lab, watchdog
+from comitia.lab.raft.director import RaftDirector
+from comitia.lab.report import Reporter
+from comitia.lab.runner import load_solution, run_stages
+from comitia.lab.scenario_trial import scenario_trial
+from comitia.lab.stage import Stage
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture(autouse=True)
+def in_a_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("LC_ALL", "C")
+
+
+def lab(*words):
+    return CliRunner().invoke(main, ["lab", *words], catch_exceptions=False)
+
+
+def check(source, *words):
+    Path("my_raft.py").write_text(source)
+    return lab("check", *words)
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_skeleton_fails_its_first_stage_and_is_never_overwritten(name):
+    assert f"{name}-lab/README.md" in lab("start", name).output
+    result = lab("check", f"{name}-lab", "-o", "json")
+    data = json.loads(result.output)
+    assert (result.exit_code, data["passed"], data["error"]) == (1, 0, None)
+    first, *rest = data["stages"]
+    assert first["failure"]["rule"] in ("Election", "Progress")
+    assert {stage["verdict"] for stage in rest} == {"not run"}
+    again = lab("start", name)
+    assert again.exit_code == 1 and "exists already" in again.output
+
+
+def test_a_failed_stage_names_rule_section_run_hint_and_a_command_that_opens_the_run(monkeypatch):
+    result = check(RAFT["vote is volatile"].source(), "--stage", "persistence")
+    assert result.exit_code == 1
+    assert "ElectionSafety (§5.2)" in result.output and "Hint:" in result.output
+    steps = [line for line in result.output.splitlines() if line[:6].strip().isdigit()]
+    assert len(steps) < 12 and any("restarts" in step for step in steps)
+    served = []
+    monkeypatch.setattr(explore, "serve", lambda app, *rest: served.append(app))
+    command = shlex.split(result.output.partition("Watch it:")[2].splitlines()[0])
+    assert CliRunner().invoke(main, command[1:]).exit_code == 0 and served
+
+
+def test_the_report_follows_the_locale(monkeypatch):
+    monkeypatch.setenv("LC_ALL", "zh_CN.UTF-8")
+    assert (
+        "一个任期最多选出一个领导者" in check(RAFT["votes twice"].source(), "--stage", "4").output
+    )
+
+
+def test_a_teacher_gets_the_stages_behind_a_failure():
+    words = ("--stage", "votes", "--stage", "majority", "--keep-going", "-o", "json")
+    result = check(RAFT["votes twice"].source(), *words)
+    verdicts = [(each["number"], each["verdict"]) for each in json.loads(result.output)["stages"]]
+    assert (result.exit_code, verdicts) == (1, [(4, "failed"), (6, "passed")])
+
+
+def test_passed_stages_exit_with_zero_and_wrong_usage_with_two():
+    assert lab("check").exit_code == 2
+    assert check(edited("plain_raft"), "--stage", "election").exit_code == 0
+    assert "figure-8" in lab("check", "--stage", "figure8").output
+
+
+TERM = "self.current_term += 1"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        (TERM, "self.current_term += 1 +", "SyntaxError"),
+        ("CODEC = Codec", "CODEC = Kodec", "NameError"),
+        ("PROTOCOL =", "PROTO =", "must end with PROTOCOL"),
+        (TERM, "self.term += 1", "Server.start_election raised AttributeError"),
+        (TERM, "raise SystemExit(0)", "raised SystemExit"),
+        (TERM, "while True: pass", "Server.start_election raised EndlessLoop"),
+        (TERM, "print('in', self.role); assert False", "prints: in follower"),
+        ("self.votes = frozenset({self.id})", "self.votes = {self.id}", "use a frozenset"),
+        ("[RequestVote, ", "[", "RequestVote is not among the messages"),
+        ("(200, 400)", "300", "set_timer takes"),
+        ("return View(", "View(", "view returns None"),
+        ("node.commit_index", "node.commit_idx", "AttributeError"),
+        ('"leader", self.id', '"Leader", self.id', "has the role 'Leader'"),
+        ("        super().__init__(id)\n", "", "super().__init__(id)"),
+    ],
+)
+def test_a_slip_gets_a_message_and_leaves_the_json_intact(monkeypatch, old, new, expected):
+    monkeypatch.setattr(watchdog, "CALL_LIMIT_S", 0.2 if "while" in new else watchdog.CALL_LIMIT_S)
+    result = check(edited("plain_raft", old, new), "-o", "json")
+    assert result.exit_code == 1 and json.loads(result.output)["passed"] == 0
+    assert expected in result.output
+
+
+def test_a_scenario_that_misses_its_situation_is_reported():
+    def figure_8(run):
+        run.reach(False)
+
+    raft, path = load_lab("raft"), Path("my_raft.py")
+    path.write_text(edited("plain_raft"))
+    stage = Stage("figure-8", (scenario_trial(RaftDirector, figure_8, ()),))
+    (result,) = run_stages(load_solution(raft, path), [stage])
+    _, remark = Reporter(raft, "en").lines(result, path)
+    assert "Not tested" in remark and "Figure 8" in remark
