@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.cluster_sim.application_faults import APPLICATION_FAULTS
+from comitia.cluster_sim.triggers import GRACE_S
 
 pytestmark = pytest.mark.heavy
 Failed = pytest.fail.Exception
@@ -47,7 +48,7 @@ def test_each_fault_strikes_a_program_that_sends_nothing(simulated, kind, capsys
     assert capsys.readouterr().out == f"faults struck: app-{kind} {struck[f'app-{kind}']}\n"
 
 
-def test_no_fault_begins_after_seconds(simulated, capsys) -> None:
+def test_faults_stop_soon_after_seconds(simulated, capsys) -> None:
     starts = []
 
     async def tick() -> None:
@@ -57,10 +58,10 @@ def test_no_fault_begins_after_seconds(simulated, capsys) -> None:
 
     async def scenario(cluster) -> None:
         await cluster.start_application(tick).result()
-        assert starts[-1] - starts[0] <= 2.5 * 4
+        assert starts[-1] - starts[0] <= 4 + GRACE_S + 1.5 * 4
 
     assert simulated(scenario, nodes=0, seeds=2, seconds=4, app_faults="crash")["app-crash"] >= 2
-    assert "lasts longer than seconds=4" in capsys.readouterr().out
+    assert "outlasts seconds=4" in capsys.readouterr().out
 
 
 def test_a_fault_of_a_member_strikes_a_short_scenario(simulated) -> None:

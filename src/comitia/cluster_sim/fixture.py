@@ -90,7 +90,7 @@ class SimulateCluster:
         if struck and (missing := [kind for kind in asked if kind not in struck]):
             print(f"never struck: {', '.join(missing)}")
         if outlasted:
-            print(f"the scenario lasts longer than seconds={seconds}, after which no fault begins")
+            print(f"the scenario outlasts seconds={seconds}, so its end meets no new fault")
         of_applications = {kind.startswith(PREFIX) for kind in struck}
         if app_kinds and True not in of_applications and not self.is_replay:
             remedy = f"call cluster.start_application within seconds={seconds}, and wait for it"

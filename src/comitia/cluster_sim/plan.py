@@ -137,7 +137,7 @@ class Plan(NamedTuple):
     on_loopback: bool = False
     """Whether operators reach a member only on its own machine."""
     rehearses: bool = False
-    """Whether the run only records the events of a scenario, and ends after `seconds`."""
+    """Whether the run only records the events of a scenario, as long as faults may begin."""
 
 
 def parse_faults(

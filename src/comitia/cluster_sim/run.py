@@ -140,12 +140,13 @@ def run_checked(
         return result
     with _disturbed_heap(plan.seed):
         again = run(protocol, plan, scenario)
+    violations = [each.violation for each in (result, again) if each.violation is not None]
     if again.fingerprint != result.fingerprint:
         text = f"two runs have the fingerprints {result.fingerprint} and {again.fingerprint}"
         result.violation = Violation("determinism", text)
-    elif (again.violation is None) != (result.violation is None):
-        invariant, text = again.violation or result.violation or ("", "")
-        result.violation = Violation("determinism", f"one of two runs breaks {invariant}: {text}")
+    elif len(violations) == 1:
+        text = f"only one of two runs breaks {violations[0].invariant}: {violations[0].text}"
+        result.violation = Violation("determinism", text)
     return result
 
 
@@ -261,7 +262,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     lower_costs()
     cluster = _cluster(world, protocol, plan)
     workload = None if plan.service is None else _workload(protocol, plan, cluster)
-    clients, own = world.running, None
+    clients = world.running
+    own: ScenarioRun | None = None
     if scenario is not None:
         simulate_standard_library(world)  # first: each of its calls of `id` is an audit event
         guard_scenario(world)

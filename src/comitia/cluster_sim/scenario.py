@@ -93,7 +93,9 @@ class ScenarioRun:
     async def rehearse(self) -> None:
         """Run the scenario as long as faults could begin, and record its events."""
         self.prepare()
-        done, _ = await asyncio.wait([asyncio.create_task(self.run())], timeout=self._plan.seconds)
+        done, _ = await asyncio.wait(
+            [asyncio.create_task(self.run())], timeout=self.triggers.window_s
+        )
         for task in done:
             task.result()
         own, passed = self._cluster.world.clients.name, self.triggers.passed.items()

@@ -21,6 +21,8 @@ AT_SENDS = 0.8
 
 A program is most vulnerable between a decision and the arrival of the request that carries it out.
 """
+GRACE_S = 2.0
+"""A fault may still begin this long after `seconds`, as one that waits for an event of a member."""
 
 
 class Trigger(NamedTuple):
@@ -39,10 +41,10 @@ def draw_trigger(rng: Random, passed: Mapping[Trigger, float]) -> Trigger:
 
 
 class Triggers:
-    """Follows the turns of the scenario and of its applications, from now on and for `seconds`."""
+    """Follows the turns of the scenario and of its applications, as long as faults may begin."""
 
     def __init__(self, world: World, seconds: float) -> None:
-        self._world, self._begin_s, self._seconds = world, world.now, seconds
+        self._world, self._begin_s, self.window_s = world, world.now, seconds + GRACE_S
         self.passed: dict[Trigger, float] = {}
         """The triggers so far, with their times."""
         self._counts: Counter[tuple[str, bool]] = Counter()
@@ -76,7 +78,7 @@ class Triggers:
 
     def _after_turn(self, process: Process) -> None:
         machine = process.machine
-        if process.of_user and process is machine.process and self.elapsed_s <= self._seconds:
+        if process.of_user and process is machine.process and self.elapsed_s <= self.window_s:
             kind = machine.name, bool(output := process.output)
             self._counts[kind] += 1
             self.passed[trigger := Trigger(*kind, self._counts[kind])] = self.elapsed_s
