@@ -21,7 +21,8 @@ def blocks(page):
 
 
 def with_free_ports(script):
-    """Replace both `7101` and `$((7100 + n))`."""
+    """Replace both `7101` and `$((7100 + n))`, and the default of `--node`."""
+    script = f"export COMITIA_NODES=127.0.0.1:7201\n{script}"
     ports = dict(zip((*range(7101, 7105), *range(7201, 7205)), free_ports(8), strict=True))
     script = re.sub(r":(7[12]0\d)\b", lambda found: f":{ports[int(found[1])]}", script)
     script = re.sub(r"\$\(\((7[12]00 \+ n)\)\)", r"${ports[\1]}", script)
