@@ -21,6 +21,8 @@ class InvariantMonitor:
         """The invariants that observe a step only once it is durable."""
         self.warnings: dict[str, str] = {}
         """By name: the first violation of each invariant that only warns, in their order."""
+        self.is_strict = False
+        """Whether a warning ends the run like any other violation."""
         self.current: Invariant | None = None
         """The invariant that was called last, to which an exception is attributed."""
         names = tuple(sorted({name for invariant in self.invariants for name in invariant.watch}))
@@ -103,14 +105,15 @@ class InvariantMonitor:
             try:
                 invariant.on_step(node, nodes)
             except USER_ERRORS as error:
-                if not invariant.warns:
+                if self.is_strict or not invariant.warns:
                     raise
                 text = str(error) if isinstance(error, Broken) else locate_error(error)[1]
                 self.warnings.setdefault(type(invariant).__name__, text)
 
-    def restarted(self) -> list[Invariant]:
-        """Return new instances of the invariants, which have observed nothing yet."""
-        return [type(each)() for each in (*self.invariants, *self.durable_invariants)]
+    def restarted(self, with_warnings: bool = False) -> list[Invariant]:
+        """Return new instances of the invariants, by default without those that only warn."""
+        invariants = (*self.invariants, *self.durable_invariants)
+        return [type(each)() for each in invariants if with_warnings or not each.warns]
 
     def notify(self, hook: str, *arguments: Any) -> None:
         """Call the method named `hook`, with the arguments `arguments`, on every invariant that

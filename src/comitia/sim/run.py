@@ -21,7 +21,15 @@ from comitia.quorums.rules import rule_describing
 from comitia.sim.faults.aimed import draw_aimed_faults
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.catalogue import Tool, current_name, released_name
-from comitia.sim.faults.kinds import ALL, LASTING, MEMBERSHIP_FAULTS, OPERATOR, Plan, draw_plan
+from comitia.sim.faults.kinds import (
+    ALL,
+    LASTING,
+    MEMBERSHIP_FAULTS,
+    NETWORK,
+    OPERATOR,
+    Plan,
+    draw_plan,
+)
 from comitia.sim.faults.membership_probe import accepts_reconfigure
 from comitia.sim.faults.quorum_operator import QuorumOperator
 from comitia.sim.liveness_check import check_recovery
@@ -31,6 +39,8 @@ from comitia.sim.simulation import Simulation
 from comitia.sim.workload import NoWorkload, Registers, RequestWorkload, Workload
 
 DEFAULT_STEPS = 1_000
+HARM_SEEDS = 200
+"""The number of seeds that `harm_after_warning` tries."""
 
 
 @dataclass(frozen=True)
@@ -405,3 +415,12 @@ def latest_leader(protocol: Protocol, sim: Simulation) -> View | None:
         if (leader := sim.leader_of(node)) == node.id or leader in sim.byzantine_ids
     ]
     return max(views, key=lambda view: view.epoch) if views else None
+
+
+def harm_after_warning(
+    protocol: Protocol, invariant: str, options: Mapping[str, Any]
+) -> Failure | None:
+    """Search for a run in which a violation of safety follows a warning of `invariant`."""
+    settings = Settings(faults=(*NETWORK, "crash", "blackout"), options=options, liveness=False)
+    outcomes = (simulate(protocol, seed, settings) for seed in range(HARM_SEEDS))
+    return next((it.failure for it in outcomes if it.failure and invariant in it.warnings), None)

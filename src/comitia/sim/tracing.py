@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from comitia.history.trace import TraceEvent, patch, plain
-from comitia.kernel import Message, NodeId, Request, Slot, Timer, View
+from comitia.kernel import Message, Node, NodeId, Request, Slot, Timer, View
 from comitia.kernel.node_attributes import attributes_of
 from comitia.kernel.stable_state import Values
 from comitia.sim.cluster import Cluster
@@ -30,6 +30,8 @@ VIEW_FIELDS = (
 )
 STEP_KINDS = ("recv", "timer", "request", "turn")
 """The kinds of events in which a running node takes a step."""
+WARNING = "warning"
+"""The first word of the note that marks where an invariant that only warns was first violated."""
 INITIAL_VIEW: dict[str, Any] = {"proposer": 0, "state": ""}
 """The values that a view is assumed to have before its first event."""
 
@@ -155,6 +157,12 @@ class TracingCluster(Cluster):
             self.step_index = None
         else:
             super().sync(host, count)
+
+    def check_durable_step(self, node: Node) -> None:
+        known = len(self.monitor.warnings)
+        super().check_durable_step(node)
+        for name, text in list(self.monitor.warnings.items())[known:]:
+            self.record("note", node.id, text=f"{WARNING} {name}: {text}")
 
     def turn_expired(self, host: Host) -> None:
         before = self._begin_step("turn", host)

@@ -206,4 +206,6 @@ def draw_aimed_faults(sim: Simulation, allowed: Collection[str]) -> AimedFaults 
     if not any(name in allowed for names in FAULTS_AT.values() for name in names):
         return None
     rng = Rng(sim.seed, "aim")
-    return AimedFaults(sim, allowed, rng) if rng.below(100) < AIMED_SEEDS_PERCENT else None
+    # The first seed keeps the many random faults, under which the plainest mistakes show.
+    is_aimed = rng.below(100) < AIMED_SEEDS_PERCENT and sim.seed != 0
+    return AimedFaults(sim, allowed, rng) if is_aimed else None

@@ -21,12 +21,23 @@ from comitia.sim.replay.liveness_replay import HealingReplay
 from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.shrink import Shrinker, is_first_start
 from comitia.sim.replay.tape import Input, Recording
-from comitia.sim.run import Failure, Settings, build, latest_leader, run_to_end, simulate
+from comitia.sim.run import (
+    Failure,
+    Settings,
+    build,
+    latest_leader,
+    reads_view,
+    run_to_end,
+    simulate,
+)
 from comitia.sim.simulation import Simulation
-from comitia.sim.tracing import TracedReplay
+from comitia.sim.tracing import WARNING, TracedReplay
 
 MAX_PRINTED_STEPS = 25
 """The most steps of a counterexample that are printed; the trace has all of them."""
+
+MIN_RECOVERY_STEPS = 10
+"""The fewest different steps of a failed recovery that are printed."""
 
 RECOVERY_TRIALS = tuple(
     (bound, attempts, variation)
@@ -61,6 +72,8 @@ class ShrunkFailure:
     """Whether the protocol has a view; if not, each step is shown with its changed attributes."""
     voters: int = 0
     """The number of voters at the start; nodes with higher ids wait to be added."""
+    first_warning: str = ""
+    """For a liveness failure: the invariant that warned first; `events` then lead only to that."""
 
     def __str__(self) -> str:
         return "\n".join(self.lines())
@@ -74,24 +87,49 @@ class ShrunkFailure:
             yield f"replay:  {self.header.replay}"
             return
         first_starts = [event for event in self.events if event.kind == "start" and not event.text]
-        if self.healed_index is not None or failure.invariant not in LIVENESS_INVARIANTS:
+        is_liveness = failure.invariant in LIVENESS_INVARIANTS and not self.first_warning
+        healed_index = self.healed_index
+        if self.first_warning:
+            yield f"  {failure.text}"
+            yield f"it first went wrong with {self.first_warning}, shrunk to {self.steps} steps:"
+        elif healed_index is not None or not is_liveness:
             yield f"shrunk to {self.steps} steps:"
+        else:
+            healed_index = next((e.i for e in self.events if e.text == FAULTS_OVER), None)
         yield self._cast({event.node for event in first_starts if event.node})
-        step_lines = list(self._event_lines(self.events[: self.healed_index]))
+        step_lines = list(self._event_lines(self.events[:healed_index]))
         omitted = (
             max(0, len(step_lines) - MAX_PRINTED_STEPS) if self.steps > MAX_PRINTED_STEPS else 0
         )
         if omitted:
             yield f"  ... {omitted} earlier steps are in the trace"
+            yield from (line for line in step_lines[:omitted] if f" note {WARNING} " in line)
         yield from step_lines[omitted:]
-        if self.healed_index is not None:
-            recovery_lines = list(self._event_lines(self.events[self.healed_index : -1]))
+        if healed_index is not None:
             yield "  then everything heals, and the cluster should recover:"
-            yield from recovery_lines[: max(0, MAX_PRINTED_STEPS - len(step_lines))]
-            yield f"  ... {len(recovery_lines)} steps from there are in the trace"
-        if failure.invariant in LIVENESS_INVARIANTS:
+            room = max(MIN_RECOVERY_STEPS, MAX_PRINTED_STEPS - len(step_lines))
+            yield from self._recovery_lines(self.events[healed_index:], room)
+        if is_liveness:
             yield f"  {failure.text}"
         yield f"replay:  {self.header.replay}"
+
+    def _recovery_lines(self, events: list[TraceEvent], room: int) -> Iterator[str]:
+        """Yield the first `room` different steps of `events`, and fold those that repeat them."""
+        steps = [event for event in events if _is_shown(event) and event.kind != "violation"]
+        seen: set[tuple[Any, ...]] = set()
+        folded = 0
+        for event in steps:
+            if (pattern := _pattern(event)) in seen:
+                folded += 1
+            elif len(seen) < room:
+                seen.add(pattern)
+                yield from self._event_lines([event])
+        others = len(steps) - len(seen) - folded
+        rest = f", and {others:,} others" if others else ""
+        yield f"  ... the trace also has {folded:,} steps that repeat these{rest}"
+        if deliveries := [event for event in steps if event.kind == "deliver"]:
+            yield "  the last progress:"
+            yield from self._event_lines(deliveries[-1:])
 
     def _cast(self, started: set[int]) -> str:
         """Return the line that names the `started` nodes and the voters."""
@@ -100,11 +138,9 @@ class ShrunkFailure:
         return f"{line}; spare, to be added: {_names(spares)})" if spares else f"{line})"
 
     def _event_lines(self, events: list[TraceEvent]) -> Iterator[str]:
-        """Yield a line of text for each of `events`.  Skip events whose kind is in `HIDDEN_KINDS`,
-        and the event that starts each node for the first time.
-        """
+        """Yield a line of text for each of `events` that is shown."""
         for event in events:
-            if event.kind not in HIDDEN_KINDS and (event.kind != "start" or event.text):
+            if _is_shown(event):
                 changes = event.view if self.has_view else event.patch
                 if event.kind == "violation":
                     changes = None  # its text says what has changed
@@ -148,6 +184,8 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
     if failure.invariant == DETERMINISM:
         return _without_trace(protocol, failure, settings)
     is_liveness = failure.invariant in LIVENESS_INVARIANTS
+    if is_liveness and (report := _shrink_first_warning(protocol, failure, settings)):
+        return report
     if is_liveness:
         failure, settings = narrow_settings(protocol, failure, settings)
     recording = build(protocol, failure.seed, settings, Recording)
@@ -174,13 +212,49 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
     elif recovery_tape:
         traced.play(recovery_tape)
         traced.record("violation", text=f"{failure.invariant}: {failure.text}")
-    steps = sum(not is_first_start(input, index, tape) for index, input in enumerate(tape))
+    steps = _count_steps(tape)
     header = _header(protocol, failure, settings, traced)
     defaults = _field_defaults(input.arguments for input in (*tape, *recovery_tape))
     has_view, voters = protocol.view is not plain_view, recording.plan.voters
     return ShrunkFailure(
         failure, settings, steps, header, traced.trace, healed_index, defaults, has_view, voters
     )
+
+
+def _shrink_first_warning(
+    protocol: Protocol, failure: Failure, settings: Settings
+) -> ShrunkFailure | None:
+    """Return a report of the liveness `failure` that shows its run's first warning, if any.
+
+    A cluster that does not recover repeats itself, and the step that harmed it lies far back.
+    """
+    if not reads_view(protocol, settings):
+        return None
+    recording = build(protocol, failure.seed, settings, Recording)
+    assert isinstance(recording, Recording)
+    run_to_end(protocol, recording, settings)
+    if (warning := next(iter(recording.monitor.warnings), None)) is None:
+        return None
+    shrinker = Shrinker(partial(_new_replay, recording, Replay, is_strict=True), warning)
+    if shrinker.failing_inputs(recording.tape) is None:
+        return None
+    tape = shrinker.shrink(recording.tape)
+    traced = _new_replay(recording, partial(TracedReplay, view=protocol.view), is_strict=True)
+    traced.play(tape)
+    return ShrunkFailure(
+        failure,
+        settings,
+        _count_steps(tape),
+        _header(protocol, replace(failure, promise=warning), settings, traced),
+        traced.trace,
+        defaults=_field_defaults(input.arguments for input in tape),
+        voters=recording.plan.voters,
+        first_warning=warning,
+    )
+
+
+def _count_steps(tape: list[Input]) -> int:
+    return sum(not is_first_start(input, index, tape) for index, input in enumerate(tape))
 
 
 def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
@@ -282,16 +356,18 @@ def narrow_settings(
     return failure, settings
 
 
-def _new_replay(recording: Recording, replay_class: Callable[..., Cluster]) -> Any:
+def _new_replay(
+    recording: Recording, replay_class: Callable[..., Cluster], is_strict: bool = False
+) -> Any:
     replay = replay_class(
         list(recording.hosts),
         recording.make_node,
-        recording.monitor.restarted(),
+        recording.monitor.restarted(with_warnings=is_strict or replay_class is not Replay),
         recording.workload,
         recording.byzantine_ids,
     )
     replay.checks_contract, replay.codec = recording.checks_contract, recording.codec
-    replay.trusted_view = recording.trusted_view
+    replay.trusted_view, replay.monitor.is_strict = recording.trusted_view, is_strict
     return replay
 
 
@@ -307,10 +383,23 @@ def _header(protocol: Protocol, failure: Failure, settings: Settings, replay: Re
     )
 
 
-HIDDEN_KINDS = frozenset({"send", "sync", "note", "heal", "partition"})
+HIDDEN_KINDS = frozenset({"send", "sync", "heal", "partition"})
 """The kinds of events that the printed counterexample omits; a message shows where it arrives."""
 CLIENT_KINDS = frozenset({"invoke", "ok", "fail", "info"})
 """Events of clients, whose operations may lack a key, a value or a result."""
+
+
+def _is_shown(event: TraceEvent) -> bool:
+    """Return whether `event` is a warning, or neither of a hidden kind nor a node's first start."""
+    if event.kind == "note":
+        return event.text.startswith(f"{WARNING} ")
+    return event.kind not in HIDDEN_KINDS and (event.kind != "start" or bool(event.text))
+
+
+def _pattern(event: TraceEvent) -> tuple[Any, ...]:
+    """Return the parts of `event` that a repetition shares: all except numbers and values."""
+    subject = event.what.get("type") if isinstance(event.what, dict) else str(event.what)
+    return event.kind, event.node, event.peer, subject, *(event.view or ())
 
 
 def _names(ids: Iterable[int]) -> str:

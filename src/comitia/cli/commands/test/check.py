@@ -37,6 +37,9 @@ if TYPE_CHECKING:
     from comitia.tla import Spec
     from comitia.tla.step_navigation import SavedBehaviour
 
+BOUNDED = "bounded"
+"""The name of the model that the rungs of the default ladder share."""
+
 
 @dataclass(frozen=True)
 class Target:
@@ -52,6 +55,8 @@ class Target:
     """The property that a deliberately faulty model must violate; empty for a correct one."""
     others: tuple[str, ...] = ()
     """The names of the other models of the same protocol."""
+    ladder: Protocol | None = None
+    """The protocol, if the command names no model for it, and the default ladder applies."""
 
 
 class CheckCommand(click.Command):
@@ -178,7 +183,7 @@ def command(
 
     PROTOCOL is a built-in protocol, or MODULE:NAME for your own Protocol, Model or System, or for a
     function that returns one.  MODEL is one of the protocol's models, by default the first;
-    --BOUND N changes one of that model's bounds.
+    --BOUND N changes one of that model's bounds.  A log without models gets a ladder of small ones.
 
     PROTOCOL can also be the file of a TLA+ specification, such as TwoPhase.tla.
 
@@ -231,7 +236,9 @@ def command(
     if refinement is not None:
         refinement.covers = folder is None  # a search on disk does not report action coverage
     try:
-        if folder is None:
+        if target.ladder is not None and folder is None and search == "breadth":
+            target, report = _climb(protocol, target.ladder, words, limits, jobs, output)
+        elif folder is None:
             report = _search(target, search, limits, seed, jobs)
         else:
             report = _search_on_disk(target, (protocol, words, refines), limits, folder, on, jobs)
@@ -347,6 +354,62 @@ def _search(target: Target, search: str, limits: Limits, seed: int, jobs: int | 
                 return random_walks(space, limits, seed, show)
 
 
+def _climb(
+    name: str, protocol: Protocol, words: list[str], limits: Limits, jobs: int | None, output: str
+) -> tuple[Target, Report]:
+    """Search the rungs of the default ladder until one breaks a property; `words` set options.
+
+    Return that rung, or else the last, with its report.  The others are printed as they end.
+    """
+    from comitia.check import Outcome
+    from comitia.check.ladder import MAX_STATES, RUNGS
+
+    limits = replace(limits, states=limits.states or MAX_STATES)
+    waived: dict[str, str] = {}
+    cut = []
+    for rung in RUNGS:
+        bounds = [word for bound, value in rung.items() for word in (f"--{bound}", str(value))]
+        target = _target(name, [BOUNDED, *bounds, *words])
+        target = replace(target, name=" ".join([name, BOUNDED, *bounds]))
+        while True:
+            kept = [it for it in target.invariants if getattr(it, "__name__", "") not in waived]
+            report = _search(replace(target, invariants=tuple(kept)), "breadth", limits, 0, jobs)
+            if report.property in waived or not _is_harmless(protocol, report, words):
+                break
+            waived[report.property] = report.reason
+        if report.cut:
+            cut.append(f"{' '.join(bounds)} ({report.cut})")
+        if report.property or rung is RUNGS[-1] or "interrupt" in report.cut:
+            break
+        if output != "json":
+            print(_as_text(target, replace(report, cautions=[])), flush=True)
+    report.cautions += [
+        f"{invariant} does not hold for the View ({reason}), but the simulator found no harm; "
+        "Protocol(leader_invariants=True) makes this a failure"
+        for invariant, reason in waived.items()
+    ]
+    if cut and not report.property:
+        report.outcome, report.cut = Outcome.CUT, f"the limits of {'; '.join(cut)}"
+    return target, report
+
+
+def _is_harmless(protocol: Protocol, report: Report, words: list[str]) -> bool:
+    """Return whether `report` shows only that the `View` may mean something else than assumed."""
+    from comitia.kernel.leader_invariants import LEADER_INVARIANTS
+    from comitia.options import guess
+    from comitia.sim.run import harm_after_warning
+
+    own = [type(invariant()).__name__ for invariant in protocol.invariants]
+    derived = [each.__name__ for each in LEADER_INVARIANTS if each.__name__ not in own]
+    if protocol.leader_invariants or report.property not in derived:
+        return False
+    pairs = (word.removeprefix("--set=").partition("=") for word in words)
+    options = {option: guess(value) for option, _, value in pairs}
+    if failure := harm_after_warning(protocol, report.property, options):
+        report.cautions.append(f"in the simulator, this goes on to break {failure.invariant}")
+    return failure is None
+
+
 def _search_on_disk(
     target: Target,
     named_by: tuple[str, list[str], str | None],
@@ -408,15 +471,18 @@ def _write_trace(path: str, protocol: str, target: Target, report: Report) -> No
 def _target(protocol: str, arguments: list[str], refines: str | None = None) -> Target:
     """Load the model that `protocol` and `arguments` name, with its bounds.  Raises UsageError."""
     from comitia.check import System
+    from comitia.check.ladder import bounded
     from comitia.cli.support.model_bounds import parse_bounds, with_options
     from comitia.kernel import Model, Protocol
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
+    from comitia.kernel.leader_invariants import derive_invariants
 
     found = load_object(protocol) if ":" in protocol else protocol_named(protocol)
     name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
     invariants: tuple[Callable[[], Invariant], ...] = ()
     view = codec = None
     others: tuple[str, ...] = ()
+    ladder = None
     if refines is not None:
         found = with_refinement(found, refines, in_model=True)
     described = found
@@ -426,7 +492,15 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
         for model in found.models:
             models.setdefault(_name(found, model), model)
         if not models:
+            from comitia.sim.run import Settings, reads_view
+
             models["three_nodes"] = partial(_three_nodes, found)
+            if reads_view(found, Settings()):
+                models[BOUNDED] = partial(bounded, found)
+                if not name and refines is None and all(w.startswith("--set=") for w in arguments):
+                    ladder = found
+        if found.leader_invariants or (name == BOUNDED and not found.models):
+            invariants = (*derive_invariants(view), *invariants)
         if name and name not in models:
             raise click.UsageError(f"{found.name} has no model {name}; try {', '.join(models)}")
         name = name or next(iter(models))
@@ -449,10 +523,12 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
         raise click.UsageError(f"{protocol} has no bounds to turn: {' '.join(arguments)}")
     if not isinstance(found, Model | System):
         raise click.UsageError(f"{protocol} is not a Protocol, Model or System, and returns none")
-    if refines is not None and isinstance(found, Model):
-        found = replace(found, symmetry=None)  # a specification distinguishes the nodes
+    names_nodes = refines is not None or getattr(described, "leader_invariants", None)
+    if names_nodes and isinstance(found, Model):
+        found = replace(found, symmetry=None)  # such invariants distinguish the nodes
     title = f"{protocol} {name}" if ":" not in protocol else protocol
-    return Target(title, found, invariants, view, codec, getattr(found, "breaks", ""), others)
+    breaks = getattr(found, "breaks", "")
+    return Target(title, found, invariants, view, codec, breaks, others, ladder)
 
 
 def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
