@@ -119,7 +119,7 @@ class Cluster:
     def leader_of(self, node: Node | None, default: NodeId | None = None) -> NodeId | None:
         """Return the leader according to `node`, or `default` if its protocol names none."""
         if self.trusted_view is not None:
-            return self.trusted_view(node).leader
+            return self.trusted_view(node).leader or None
         return getattr(node, "leader", default)
 
     # A subclass provides these.
