@@ -221,8 +221,8 @@ def build(
         sim.injector.start_quorum_operator = partial(QuorumOperator(sim).run, protocol.quorum_needs)
     if "system" in user_options:  # faults must leave one of its quorums, and not a majority
         sim.injector.quorums.requested = [rule_describing(user_options["system"])]
-    if reads_view(protocol, settings):
-        sim.aimed_faults = draw_aimed_faults(sim, faults)
+    if reads_view(protocol, settings) and (aimed := draw_aimed_faults(sim, faults)):
+        sim.aim_faults = aimed.on_step
     if protocol.leader_invariants:
         sim.trusted_view = protocol.view
     sim.codec = protocol.codec

@@ -45,7 +45,6 @@ from comitia.sim.events import (
     TIMER,
     TURN_END,
 )
-from comitia.sim.faults.aimed import AimedFaults
 from comitia.sim.faults.byzantine import Adversary
 from comitia.sim.faults.injector import FaultInjector
 from comitia.sim.faults.kinds import IDENTITY, Plan
@@ -103,7 +102,8 @@ class Simulation(Cluster):
         self.time_unit_us = 0
         self.base_timeout_ms = 0
         self.injector = FaultInjector(self, upgrade_options or {})
-        self.aimed_faults: AimedFaults | None = None
+        self.aim_faults: Callable[[Host, Node], None] | None = None
+        """Called after each step of an honest node, before its messages leave."""
         self.faults_on = True
         self.struck: Counter[str] = Counter()
         """How often each kind of fault has struck; for most of the network's, on how many messages.
@@ -419,8 +419,8 @@ class Simulation(Cluster):
 
     def check_step(self, host: Host, node: Node) -> None:
         super().check_step(host, node)
-        if self.aimed_faults is not None and self.faults_on and host.id in self.nodes:
-            self.aimed_faults.on_step(host, node)
+        if self.aim_faults is not None and self.faults_on and host.id in self.nodes:
+            self.aim_faults(host, node)
 
     def on_write_queued(self, host: Host) -> None:
         instant = not self.mean_extra_sync_time and not self.min_sync_time

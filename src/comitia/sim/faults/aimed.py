@@ -9,16 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from comitia.kernel import Node, NodeId, View
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.events import CALLBACK
 from comitia.sim.host import Host
 from comitia.sim.rng import Rng
-
-if TYPE_CHECKING:
-    from comitia.sim.simulation import Simulation
+from comitia.sim.simulation import Simulation
 
 CANDIDACY, VOTE, ELECTION, COMMIT = "candidacy", "vote", "election", "commit"
 
