@@ -159,6 +159,9 @@ def test_who_cannot_go_on_without_one_member_fails_liveness_with_fewer_faults() 
     assert told.settings.clients == 1 and told.settings.nodes is not None
     assert told.steps == 0, "that n1 never comes back is enough"
     assert told.events[-1].kind == "violation"
+    lines = list(told.lines())
+    assert sum("n2  timer ask" in line for line in lines) <= 1, lines
+    assert any("steps that repeat these" in line for line in lines)
 
 
 @pytest.mark.slow
