@@ -15,6 +15,7 @@ from test_pbft_backups import run
 
 from comitia import within
 from comitia.bft import BftClient, InvalidReceipt, call_with_receipt, connect, verify_receipt
+from comitia.bft.client_file import read_client_file
 from comitia.bft.ledger import InsufficientFunds, Ledger
 from comitia.clients import admin
 from comitia.clients.admin import call, credentials, peer_address
@@ -98,7 +99,9 @@ def test_a_third_party_verifies_what_a_program_has_called(consortium, tmp_path):
     assert "raised InsufficientFunds" in run("receipt", file, "--keys", keys, "--object", LEDGER)
 
     async def count():
-        async with BftClient(consortium.directory / "client.toml", "c3") as client:
+        settings = read_client_file(consortium.directory / "client.toml", "c3")
+        settings.timeout_ms = PATIENCE_S * 1000
+        async with BftClient(settings) as client:
             calls = (client.call_with_receipt("INCR", "visits") for _ in range(2))
             return await asyncio.gather(*calls, client.call("INCR", "visits"))
 
