@@ -79,7 +79,9 @@ class Reader:
             self.press(".story .main")
         ending = story["ending"]
         expect(words).to_have_text(getattr(ending["question"], self.language))
-        expect(self.tab.locator(".study code")).to_have_text(ending["command"])
+        expect(self.tab.locator(".study code")).to_have_text(
+            [ending["command"], *[f"comitia lab start {story['name']}"] * story["hasLab"]]
+        )
         self.press(".story .main")
         expect(self.tab.locator(".learning .ring.live")).to_have_count(1)
         self.sees(".lesson", ".go")

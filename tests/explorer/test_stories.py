@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from comitia import lab
+from comitia.explorer.course import INTRODUCTIONS, LABS
 from comitia.explorer.lesson import Text
 from comitia.explorer.lessons import LESSONS
 from comitia.explorer.session import Action, Session
@@ -24,7 +26,7 @@ ROOT = Path(__file__).parents[2]
 MENU_ACTIONS = {"write", "read", "begin", "crash", "start", "cut", "heal", "drop"}
 COMMAND_PRINTS = {
     "two_generals": "attacks alone",
-    "quorums": "choose(3, a, b, c, d, e)",
+    "quorums": "3 of 3 seeds clean",
     "raft": "3 of 3 seeds clean",
     "paxos": "was chosen, and now",
     "leader_change": "3 of 3 seeds clean",
@@ -131,6 +133,13 @@ def test_every_lesson_follows_one_story_and_every_story_links_to_existing_code()
     paths = [story.ending.code for story in STORIES]
     paths += [code for story in STORIES for code, _ in story.ending.further]
     assert [path for path in paths if not (ROOT / path).is_file()] == []
+
+
+def test_the_chapters_name_every_chinese_introduction_and_every_lab() -> None:
+    named = {f"{page}.md" for pages in INTRODUCTIONS.values() for page in pages}
+    assert named == {page.name for page in (ROOT / "docs/zh").iterdir()} - {"README.md"}
+    assert set(lab.NAMES) <= {story.name for story in STORIES}
+    assert set(LABS) == set(lab.NAMES)
 
 
 @pytest.mark.slow

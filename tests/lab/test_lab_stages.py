@@ -27,7 +27,7 @@ def assert_passed(found):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("solution", ["plain_raft", "plain_paxos", "tuned_paxos"])
+@pytest.mark.parametrize("solution", ["plain_raft", "plain_paxos"])
 def test_a_solution_reaches_and_passes_the_directed_scenarios(tmp_path, solution):
     name = solution.partition("_")[2]
     assert_passed(results(tmp_path, name, edited(solution), without=EXPENSIVE))

@@ -15,6 +15,21 @@ from comitia.explorer.stories import STORIES
 from comitia.history.trace import TraceEvent
 
 MESSAGE_KINDS = ("send", "recv", "drop", "dup")
+LABS = ("paxos", "raft")
+"""The chapters that lead to a lab of `comitia lab`, which has the same name."""
+INTRODUCTIONS = {
+    "two_generals": ("two_generals",),
+    "quorums": ("quorums", "abd"),
+    "linearizability": ("linearizability",),
+    "raft": ("raft",),
+    "paxos": ("paxos", "caspaxos"),
+    "leader_change": ("multipaxos", "viewstamped", "zab"),
+    "commit": ("commit",),
+    "redlock": ("redlock",),
+    "byzantine": ("byzantine",),
+    "pbft": ("pbft",),
+}
+"""For each chapter, its Chinese introductions in docs/zh."""
 
 
 @cache
@@ -26,7 +41,15 @@ def chapters() -> list[dict[str, Any]]:
         found.append({**data, "scenes": [_drawn_scene(scene) for scene in data["scenes"]]})
     # The stories of consensus promise linearizability, so it precedes the first of them.
     found.insert([story.name for story in STORIES].index("raft"), history_story.page_data())
-    return [{**chapter, "readings": _readings(chapter["ending"])} for chapter in found]
+    return [
+        {
+            **chapter,
+            "readings": _readings(chapter["ending"]),
+            "introductions": [f"docs/zh/{page}.md" for page in INTRODUCTIONS[chapter["name"]]],
+            "hasLab": chapter["name"] in LABS,
+        }
+        for chapter in found
+    ]
 
 
 def _readings(ending: dict[str, Any]) -> list[dict[str, Any]]:

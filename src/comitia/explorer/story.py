@@ -44,6 +44,8 @@ class Screen:
     tallies: tuple[str, ...] = ()
     """The kinds of votes that the picture counts."""
     quorums: tuple[Quorum, ...] = ()
+    keeps_clients: bool = False
+    """Whether the clients that got their answers on earlier screens stay in the picture."""
     claims: tuple[Goal, ...] = field(kw_only=True)
     """The text's claims about the run, as conditions that hold at the end of the screen."""
 
@@ -60,6 +62,7 @@ class Screen:
             "labels": self.labels,
             "tallies": self.tallies,
             "quorums": quorums,
+            "keepsClients": self.keeps_clients,
         }
 
 

@@ -42,6 +42,9 @@ class GeneralsPainter(Painter[General]):
             heard = {path[-1]: order.lower() for path, order in node.said.items() if len(path) <= 2}
             expected = len(node.lieutenants) if node.m else 1
             yield Tally("orders", tuple(sorted(heard.items())), expected, node.order is not None)
+        elif isinstance(node, SignedGeneral) and node.values:  # the commander has signed each
+            signed = tuple((node.commander, value.lower()) for value in sorted(node.values))
+            yield Tally("orders", signed, len(signed), node.order is not None)
 
 
 NODES, PAINTER = General, GeneralsPainter

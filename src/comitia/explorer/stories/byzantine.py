@@ -231,6 +231,7 @@ SIGNATURES = Scene(
                 "信使从不迟到。",
             ),
             until=timed_out(2, 3),
+            tallies=("orders",),
             claims=(
                 decided("retreat", 2, 3),
                 lambda state: all(len(state.attributes[id]["values"]) == 2 for id in (2, 3)),

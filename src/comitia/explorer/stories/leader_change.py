@@ -259,6 +259,14 @@ ENDING = Ending(
         (
             "src/comitia/protocols/multipaxos/scout.py",
             Paper(
+                "van Renesse, Altinbuken: Paxos Made Moderately Complex",
+                Text("figure 6", "图 6"),
+                "https://doi.org/10.1145/2673577",
+            ),
+        ),
+        (
+            "src/comitia/protocols/multipaxos/leader.py",
+            Paper(
                 "Lamport: Paxos Made Simple",
                 "3",
                 "https://lamport.azurewebsites.net/pubs/paxos-simple.pdf",

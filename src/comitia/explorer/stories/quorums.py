@@ -197,6 +197,7 @@ NEW_THEN_OLD = Scene(
             ),
             does=at_once("heal", "cut 1 2,3", "read 3"),
             until=answered,
+            keeps_clients=True,
             claims=(returned("1"), holds("x=1", 2, 3)),
         ),
     ),
@@ -273,12 +274,23 @@ ENDING = Ending(
         until=all_of(timed_out(1), quiet),
         claims=(confirmed(1), waits(2), has_votes(2, "answers", 1)),
     ),
-    command='comitia quorums analyze "majority(a, b, c, d, e)"',
+    command="comitia sim abd --nodes 5 --seeds 3",
     code="src/comitia/protocols/abd/node.py",
     paper=Paper(
         "Attiya, Bar-Noy, Dolev: Sharing Memory Robustly in Message-Passing Systems",
         "4",
         "https://doi.org/10.1145/200836.200869",
+    ),
+    further=(
+        (
+            "src/comitia/protocols/abd/messages.py",
+            Paper(
+                "Lynch, Shvartsman: Robust Emulation of Shared Memory Using Dynamic "
+                "Quorum-Acknowledged Broadcasts",
+                Text("several writers", "多个写者"),
+                "https://doi.org/10.1109/FTCS.1997.614100",
+            ),
+        ),
     ),
 )
 

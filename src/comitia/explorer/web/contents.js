@@ -35,6 +35,8 @@ export function Contents() {
         ${begun && html`<small>${say('contents.progress', { read: stories.length - unread.length, count: stories.length })}${' '}
           <button class="text forget" onClick=${() => { forgetProgress(about); redraw() }}>${say('contents.forget')}</button></small>`}</section>
       <ol aria-label=${say('contents')}>${stories.map((story, n) => html`<${Chapter} story=${story} number=${n + 1} />`)}
-        ${further.length > 0 && html`<li><span class="number">+</span><div><h3>${say('contents.further')}</h3><${LessonLinks} lessons=${further} /></div></li>`}</ol>
+        ${further.length > 0 && html`<li><span class="number">+</span><div><h3>${say('contents.further')}</h3><${LessonLinks} lessons=${further} /></div></li>`}
+        <li><span class="number">+</span><div><h3>${say('contents.labs')}</h3><p>${say('contents.labs.summary')}</p>
+          ${about.static && html`<small>${say('ending.install')}</small>`}</div></li></ol>
     </main></div>`
 }

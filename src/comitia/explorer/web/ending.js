@@ -1,9 +1,10 @@
 // The last screen of a chapter: a question for the laboratory, a command, the code and the paper.
 import { html, useState } from 'preact'
+import { about } from 'backend'
 import { LessonLinks, lessonsOf } from 'contents'
 import { highlighted } from 'editor'
 import { icon } from 'icons'
-import { pick, say } from 'i18n'
+import { language, pick, say } from 'i18n'
 import { Dialog } from 'popups'
 import { notify, open, update } from 'run'
 import { copy } from 'share'
@@ -23,14 +24,18 @@ export const Question = ({ story }) => html`<section class="lesson question" ari
 
 const Paper = ({ title, section, url }) => html`<p><a href=${url} target="_blank" rel="noopener noreferrer">${title}</a> · ${pick(section).replace(/^\d/, '§\u00a0$&')}</p>`
 
+const Command = ({ command }) => html`<p class="command"><code>${command.split(' ').map(word => html`<span>${word}</span> `)}</code>
+  <button class="text" onClick=${async () => { await copy(command); notify(say('copied')) }}>${say('replay.copy')}</button></p>`
+
 export function FurtherStudy({ story, next }) {
-  const { command } = story.ending
   const [shown, show] = useState(null)
   return html`<div class="study">
-    <div><h3>${say('ending.command')}</h3><p class="command"><code>${command.split(' ').map(word => html`<span>${word}</span> `)}</code>
-      <button class="text" onClick=${async () => { await copy(command); notify(say('copied')) }}>${say('replay.copy')}</button></p></div>
+    <div><h3>${say('ending.command')}</h3><${Command} command=${story.ending.command} />
+      ${about.static && html`<small>${say('ending.install')}</small>`}</div>
+    ${story.hasLab && html`<div><h3>${say('ending.lab')}</h3><${Command} command="comitia lab start ${story.name}" /></div>`}
     <div><h3>${say('ending.code')}</h3>${story.readings.map(reading => html`<p><button class="text source" onClick=${() => show(reading)}>${reading.code.replace('src/comitia/', '')}</button></p>`)}</div>
     <div><h3>${say('ending.paper')}</h3>${story.readings.map(({ paper }) => html`<${Paper} ...${paper} />`)}</div>
+    ${language() === 'zh' && html`<div><h3>${say('ending.introduction')}</h3><p lang="en">${story.introductions.join(', ')}</p></div>`}
     ${story.lessons.length > 0 && html`<div><h3>${say('lessons')}</h3><${LessonLinks} lessons=${lessonsOf(story)} /></div>`}
     <a class="following" href=${next ? `#story=${next.name}` : '#contents'}>${next ? say('ending.next', { title: pick(next.title) }) : say('contents')}${icon('forward')}</a>
     ${shown && html`<${Dialog} name="source" onClose=${() => show(null)}><h3>${shown.code}</h3><pre lang="en" tabindex="0">${highlighted(shown.source)}</pre><//>`}</div>`

@@ -131,7 +131,7 @@ function Clients({ stage: { trace, layout }, screen, moment, part }) {
   const state = trace.at(moment), asked = op => trace.of(trace.moment[op.event]).find(event => event.node)?.node
   // A request travels to its node before the moment at which the node receives it.
   const coming = part > 0 ? trace.of(moment + 1).filter(event => event.kind === 'invoke').map(event => ({ ...event.what, event: event.i, sending: part })) : []
-  const current = state.ops.filter(op => (op.ended ? op.endedAt > screen.first : state.nodes[asked(op)]?.up))
+  const current = state.ops.filter(op => (op.ended ? screen.keepsClients || op.endedAt > screen.first : state.nodes[asked(op)]?.up))
   const ops = [...current, ...coming].filter(asked).slice(-layout.clients.length)
   const across = ops.map(op => layout.at[asked(op)][0])
   const firstIsRight = layout.clients.length > 1 && across[0] > (across[1] ?? WIDTH / 2)
