@@ -119,3 +119,9 @@ def test_a_scenario_that_misses_its_situation_is_reported():
     (result,) = run_stages(load_solution(raft, path), [stage])
     _, remark = Reporter(raft, "en").lines(result, path)
     assert "Not tested" in remark and "Figure 8" in remark
+
+
+def test_a_solution_that_the_model_checker_cannot_search_is_not_accused():
+    source = edited("plain_raft", "(200, 400)", "(200, 400 + out.choose(range(10**6)) % 2)")
+    result = check(source, "--stage", "search")
+    assert result.exit_code == 0 and "Not tested" in result.output

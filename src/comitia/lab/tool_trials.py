@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from comitia.check import Limits, Outcome, breadth_first, space_of
+from comitia.check import Limits, Outcome, WrongModel, breadth_first, space_of
 from comitia.check.trace_export import trace_of
 from comitia.kernel import Model, Protocol
 from comitia.lab.stage import Finding, Remark, Solution, Trial
+from comitia.lab.watchdog import EndlessLoop
 from comitia.sim.determinism import simulate_checked
 from comitia.sim.faults.kinds import NETWORK
 from comitia.sim.replay.failure_report import explain
@@ -19,12 +20,18 @@ FAULTS: Final = (*NETWORK, "crash", "blackout", "minority", "pause", "batch", "s
 
 
 def simulator_trial(seeds: int) -> Trial:
-    """Return a trial that simulates `seeds` seeds with clients and all `FAULTS`."""
+    """Return a trial that simulates `seeds` seeds with clients and all `FAULTS`.
+
+    It checks only safety.  The simulator scales its deadlines by a node's first timers, which says
+    nothing about a node that counts ticks; the random scenarios end with a check of progress.
+    """
 
     def run(solution: Solution) -> Finding | None:
-        settings = Settings(faults=FAULTS, target=f"{solution.path.name}:PROTOCOL")
+        settings = Settings(FAULTS, liveness=False, target=f"{solution.path.name}:PROTOCOL")
         for seed in range(seeds):
             if failure := simulate_checked(solution.protocol, seed, settings).failure:
+                if EndlessLoop.__name__ in failure.text:  # each replay would take a second
+                    return Finding(failure.invariant, failure.text)
                 shrunk = explain(solution.protocol, failure, settings)
                 rule, detail = shrunk.failure.invariant, shrunk.failure.text
                 return Finding(rule, detail, shrunk.header, shrunk.events, shortest=True)
@@ -42,16 +49,20 @@ def search_trial(models_of: Callable[[Protocol], Iterable[Model]], states: int) 
     def run(solution: Solution) -> Finding | Remark | None:
         protocol, depths = solution.protocol, []
         for model in models_of(protocol):
-            report = breadth_first(space_of(model, codec=protocol.codec), Limits(states=states))
+            try:
+                report = breadth_first(space_of(model, codec=protocol.codec), Limits(states=states))
+            except WrongModel as limit:  # such as a random choice among too many options
+                return Remark("unsearched", str(limit))
+            rule = "NoError" if report.property.endswith(" works") else report.property
             if report.outcome == Outcome.CUT:
                 depths.append(report.depth - 2)  # it counts states, and its last level is partial
             elif report.outcome == Outcome.BROKEN and report.counterexample is None:
-                return Finding(report.property, report.reason)
+                return Finding(rule, report.reason)
             elif report.outcome == Outcome.BROKEN:
                 header, events = trace_of(
-                    report.counterexample, protocol.name, report.property, view=protocol.view
+                    report.counterexample, protocol.name, rule, view=protocol.view
                 )
-                return Finding(report.property, report.reason, header, events, shortest=True)
+                return Finding(rule, report.reason, header, events, shortest=True)
         return Remark("bounded", str(min(depths))) if depths else None
 
     return Trial("model_checker", run)

@@ -133,7 +133,7 @@ STAGES = {
         _late(clients.deposed_leader_reads, (3, 5), 8),
         _late(clients.random_reads, (3, 5), 80),
     ),
-    "simulation": (simulator_trial(seeds=80),),
+    "simulation": (simulator_trial(seeds=100),),
     "search": (search_trial(_models, states=20_000),),
     "redis": (Trial("serve_redis", serve_redis),),
 }
