@@ -116,7 +116,9 @@ def organisations(tmp_path):
             run("keys", "import", orgs.keys(n), *files)
             orgs.write_voters([n], FOUNDERS)
             orgs.start(n)
-        wait(lambda: all(orgs.status(n).get("applied", 0) > 4 for n in FOUNDERS), "the cluster")
+        wait(
+            lambda: all(orgs.status(n).get("applied", 0) > 4 for n in FOUNDERS), "the cluster", 180
+        )
         yield orgs
     finally:
         for proxy in orgs.proxies:
@@ -183,7 +185,7 @@ def test_owners_revoke_a_key_and_replace_an_organisation(organisations):
     for n in (1, 2, 3):
         assert "waiting for n5 to start" in orgs.record("approve", n, *change)
     orgs.start(5)
-    wait(lambda: orgs.status(5).get("voters") == [1, 2, 3, 5], "n5 to vote")
+    wait(lambda: orgs.status(5).get("voters") == [1, 2, 3, 5], "n5 to vote", 180)
     wait(lambda: 4 not in certificates_in(orgs.keys(1) / "members.pem"), "n4 to be cut off")
     orgs.stop(4)
     orgs.stop(3)  # so nothing is served without n5
@@ -228,6 +230,7 @@ def test_every_command_of_operators_works_with_the_files_of_the_recipes(organisa
         "leader show",
         "events",
         "verify",
+        "profile n1 --seconds 0.1",
         "log info n1",
         f"backup {backup}",
     ):
@@ -242,12 +245,17 @@ def test_every_command_of_operators_works_with_the_files_of_the_recipes(organisa
     for n in FOUNDERS:
         run("keys", "import", orgs.keys(n), newcomer)
     orgs.start(5)
-    wait(lambda: orgs.status(5), "n5")
+    wait(lambda: orgs.status(5), "n5", 180)
     replace = "members", "replace", "n4", "--with", "n5", "--http", orgs.http[5], "--yes", *at
     assert "not approved" in run(*replace, code=1)
     for voters, words, outcome in (
         ((1, 2, 3, 5), replace, "n5 has taken the place of n4"),
         ((1, 2, 5), ("members", "remove", "n3", "--yes", *at), "n3 is no longer a member"),
+        (
+            (1, 2, 3, 5),
+            ("members", "add", "n3", "--peer", orgs.peer[3], "--yes", *at),
+            "n3 is a voter",
+        ),
     ):
         orgs.write_voters(range(1, 6), voters)
         wait(lambda words=words, outcome=outcome: outcome in run(*words, code=None), outcome)

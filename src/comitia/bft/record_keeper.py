@@ -83,7 +83,8 @@ class RecordKeeper(Agreement):
         revoked = set(record.revoked)
         if not node.is_proved and (previous := node.previous_configuration) is not None:
             # The replicas that have just left may have to sign the proof of that.
-            revoked -= {key for id, key in previous.keys if id in previous.members}
+            left = set(previous.members or node.founders).difference(node.members)
+            revoked = {key for key in revoked if key not in map(node.keys.public_of, left)}
         approved = (each for change in own.changes for each in change.add if each.id > 0)
         joining = [each for each in approved if each.id not in record.replicas]
         keys = RecordedKeys(

@@ -23,6 +23,7 @@ from comitia.protocols.pbft.messages import (
     ClientRequest,
     Dispute,
     Executed,
+    Lineage,
     PrePrepare,
     Proposal,
     Wish,
@@ -109,6 +110,7 @@ def test_the_adoption_needs_a_quorum_and_the_present_replicas():
     assert cluster.approve(FIRST, 2) == "", "a late owner learns that it is done"
 
 
+@pytest.mark.variants_in_ci("macs")
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_a_key_is_added_renewed_and_revoked(authenticator):
     cluster = Consortium(authenticator=authenticator)
@@ -166,7 +168,9 @@ def test_approvals_outlast_unrelated_changes_only():
     cluster.wait(300)
     assert cluster.nodes[1].keys.public_of(-2) == b"new"
     cluster.approve(REVOKE, 4)  # the others have approved it for the old key
-    cluster.submit(1, encode_ballot(Ballot(1, cluster.nodes[1].record.ballot_of(1).number + 1)))
+    for id in (1, 2):  # and these ballots are from an earlier configuration
+        number = cluster.nodes[id].record.ballot_of(id).number + 1
+        cluster.submit(id, encode_ballot(Ballot(1, number, (REVOKE,))))
     assert cluster.clients() == [-2, -1] and cluster.nodes[4].record.code == "v2"
     assert [len(node.lineage) for node in cluster.nodes.values()] == 4 * [3]
 
@@ -227,7 +231,23 @@ def test_a_newcomer_learns_the_record_from_a_snapshot_and_replaces_a_replica():
     assert b"revoked" not in cluster.executed(1)
 
 
-@pytest.mark.parametrize("holders", [(1,), (1, 2), (2, 3), (3,)])
+def test_replicas_that_cannot_verify_old_changes_help_to_prove_new_ones():
+    """n3 and n4 have joined later, and lack the keys of the replicas that signed the lineage."""
+    cluster = Consortium()
+    cluster.approve(REVOKE, 1, 2, 3)
+    fly = cluster.fly
+    cluster.fly = lambda src, to, message: isinstance(message, Lineage) or fly(src, to, message)
+    cluster.nodes[3].lineage = cluster.nodes[4].lineage = ()
+    cluster.crash(2)
+    for code in ("v2", "v3"):
+        assert cluster.approve(Change(code=code), 3, 4, 1) == ""
+    assert cluster.nodes[1].record.code == "v3"
+
+
+@pytest.mark.variants_in_ci("primary")
+@pytest.mark.parametrize(
+    "holders", [(1,), (1, 2), (2, 3), (3,)], ids=["primary", "half", "backups", "backup"]
+)
 def test_without_a_record_a_key_that_no_quorum_has_causes_no_view_change(holders):
     cluster = Consortium(adopted=False)
     for id in holders:

@@ -232,7 +232,9 @@ class Approvals(Section):
     def on_approval_timer(self, out: Out) -> None:
         """Refuse the owner's request if this replica could not even submit it in time."""
         if self.approval is not None and self.cast is None:
-            self.end_approval(self.approval, "the change before is not over; try again", out)
+            self.end_approval(
+                self.approval, "earlier requests or changes are not over; try again", out
+            )
 
 
 def _with_record(executed: Executed, record: ClusterRecord) -> Executed:

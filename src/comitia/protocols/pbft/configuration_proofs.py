@@ -7,7 +7,9 @@ members have signed it, because at least one signer is correct.  The next config
 its own successor in turn.  This chain of proofs, the *lineage*, is kept for ever: it takes a few
 hundred bytes for each change.
 
-A member agrees to a further change only when it holds the proof of the previous change.
+A member agrees to a further change only when it holds the proof of the previous change.  A
+replica that has joined later may be unable to verify the beginning of the lineage, whose signers
+have left or have new keys.  It then holds no proofs, but still signs for those that do.
 """
 
 from __future__ import annotations
@@ -81,9 +83,10 @@ class Successions(Section):
             return
         members = previous.members or self.founders
         if self.id in members:
-            current = replace(self.configuration, wishes=())
-            vote = self.signed(Succession(current, self.id))
-            out.broadcast(sorted({*members, *self.members}), vote)
+            out.broadcast(sorted({*members, *self.members}), self.own_succession())
+
+    def own_succession(self) -> Succession:
+        return self.signed(Succession(replace(self.configuration, wishes=()), self.id))
 
     @received(Succession)
     def on_succession(self, src: NodeId, message: Succession, out: Out) -> None:
@@ -104,8 +107,10 @@ class Successions(Section):
 
     def send_lineage(self, src: NodeId, message: Status, out: Out) -> None:
         """Send `src` the proofs of all membership changes, if its STATUS shows an outdated
-        configuration.
+        configuration.  Send it this replica's signature, if it lacks the proof of the current one.
         """
+        if message.lacks_proof and self.is_proved and self.is_current(message.view):
+            out.send(src, self.own_succession())
         if message.view // VIEWS_PER_EPOCH < min(self.configuration.epoch, len(self.lineage)):
             out.send(src, Lineage(self.lineage))
 

@@ -414,6 +414,8 @@ class Status(Message):
     """Without a record: the fingerprints of the client keys that the sender has, if it says."""
     wanted_view: int = 0
     """The view that the sender wants instead of `view`, or 0: see `slow_primary.py`."""
+    lacks_proof: bool = False
+    """Whether the sender still needs signatures for its configuration (`Succession`)."""
 
 
 class CatchUp(Message):

@@ -96,6 +96,7 @@ class CatchingUp(Section):
             self.audits,
             self.client_key_report(),
             self.wanted_view,
+            not self.is_proved,
         )
 
     def client_key_report(self) -> bytes | None:
