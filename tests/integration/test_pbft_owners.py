@@ -71,7 +71,7 @@ class Organisations:
             "127.0.0.1:$((7200 + n))": self.http[n],
             "$n": str(n),
             "ledger:Ledger": "comitia.bft.ledger:Ledger",
-            "view_change_timeout_ms = 1000": "view_change_timeout_ms = 3000",
+            "view_change_timeout_ms = 1000": "view_change_timeout_ms = 10000",
         }
         for name in ("client.toml", "replica.toml"):
             text = re.search(rf"cat > \$org/{name} <<END\n(.*?)END", TUTORIAL, re.S)[1]

@@ -141,11 +141,11 @@ class Approvals(Section):
         answer the owner once it has them.
         """
         record, request = self.record, self.approval
-        if request is not None and not self.is_casting:
+        if request is not None and (self.cast is None or not self.is_casting):
             outcome = self.outcome_of(request)
             if outcome is not None:
                 self.end_approval(request, outcome, out)
-            elif self.may_cast:
+            elif self.may_cast and not self.is_casting:
                 self.submit_approvals(self.wanted(request))
         elif record is not None and record.ballots:
             own = record.ballot_of(self.id)
