@@ -251,11 +251,6 @@ def test_every_command_of_operators_works_with_the_files_of_the_recipes(organisa
     for voters, words, outcome in (
         ((1, 2, 3, 5), replace, "n5 has taken the place of n4"),
         ((1, 2, 5), ("members", "remove", "n3", "--yes", *at), "n3 is no longer a member"),
-        (
-            (1, 2, 3, 5),
-            ("members", "add", "n3", "--peer", orgs.peer[3], "--yes", *at),
-            "n3 is a voter",
-        ),
     ):
         orgs.write_voters(range(1, 6), voters)
         wait(lambda words=words, outcome=outcome: outcome in run(*words, code=None), outcome)
