@@ -43,6 +43,7 @@ STYLES = {
     "no pre-vote": ("PRE_VOTE = True", "PRE_VOTE = False"),
     "a leader that never gives up": ("CHECK_QUORUM = True", "CHECK_QUORUM = False"),
     "no no-op": ("NO_OP = True", "NO_OP = False"),
+    "neither": ("QUORUM = True", "QUORUM = False", "NO_OP = True", "NO_OP = False"),
     "entries with heartbeats": ("EAGER = True", "EAGER = False"),
     "large batches": ("MAX_ENTRIES = 1", "MAX_ENTRIES = 100"),
     "slowest timers": ("= 25, 2, 8", "= 50, 2, 10", "EAGER = True", "EAGER = False"),

@@ -121,6 +121,7 @@ class RaftDirector(Director):
                 self.wait(2 * MAX_HEARTBEAT_MS)
                 self.connect(clocks=voters)
                 self.wait(MAX_TIMEOUT_MS + MAX_HEARTBEAT_MS)
+                self.take()  # or a voter's last request would arrive, and that voter would win
             self.connect(group, clocks=[candidate])
             if self.wait(4 * MAX_TIMEOUT_MS, lambda: self.leader_of(group) == candidate):
                 return True
