@@ -52,6 +52,6 @@ def test_the_manual_lists_what_the_reported_version_has_and_comitia_lacks(ask):
             name = word.decode().upper()
             if name not in ours and version_number(each[b"since"].decode()) <= version:
                 missing.add(name.replace("|", " "))
-    section = PAGE.read_text().partition(" has and Comitia lacks")[2].partition("\nOf what only")[0]
+    section = PAGE.read_text().partition("## Missing features")[2].partition("\nOf what only")[0]
     listed = set(re.findall(r"`([A-Z][A-Z -]+)`", section.partition("|---|")[2]))
     assert listed - ours - {"CLIENT LIST", "XREADGROUP CLAIM"} == missing
