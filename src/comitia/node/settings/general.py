@@ -64,7 +64,7 @@ class GeneralSettings(SettingGroup):
     object: str = setting(
         "",
         "The class that the replicas of pbft run, such as stock:Stock.",
-        Free("Modules may differ. Replicas refuse a peer whose class has another name or fields."),
+        Free("Replicas agree on the code through the log, and refuse a class of another name."),
         local=True,
         metavar="MODULE:CLASS",
     )
