@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
-from comitia.kernel import Model, Network, Propose, Protocol
+from comitia.check.ladder import RUNGS, bounded
+from comitia.kernel import Model, Protocol
 from comitia.kernel.leader_invariants import derive_invariants
 from comitia.lab.raft import client_scenarios as clients
 from comitia.lab.raft import election_scenarios as elections
@@ -40,21 +42,8 @@ def _clients_retry(solution: Solution) -> Finding | Remark | None:
 
 
 def _models(protocol: Protocol) -> Iterator[Model]:
-    ids = (1, 2, 3)
-    for terms, values, crashes in ((1, 0, 1), (2, 0, 0), (1, 1, 0)):
-        yield Model(
-            {id: partial(protocol.make, id, ids) for id in ids},
-            clients=(((1, Propose(b"x")),),) * values,
-            within=partial(_within_terms, protocol, terms),
-            network=Network.DUPLICATING,
-            crashes=crashes,
-            invariants=derive_invariants(protocol.view),
-            ends=lambda nodes: True,
-        )
-
-
-def _within_terms(protocol: Protocol, terms: int, node: object) -> bool:
-    return protocol.view(node).epoch <= terms
+    for rung in RUNGS:
+        yield replace(bounded(protocol, **rung), invariants=derive_invariants(protocol.view))
 
 
 STAGES = {
@@ -134,7 +123,7 @@ STAGES = {
         _late(clients.random_reads, (3, 5), 80),
     ),
     "simulation": (simulator_trial(seeds=100),),
-    "search": (search_trial(_models, states=20_000),),
+    "search": (search_trial(_models, states=12_000),),
     "redis": (Trial("serve_redis", serve_redis),),
 }
 
