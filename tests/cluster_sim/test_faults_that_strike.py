@@ -84,14 +84,36 @@ def test_the_replay_of_one_seed_needs_no_fault(simulated) -> None:
     assert replay(lambda cluster: asyncio.sleep(0), nodes=0, app_faults="all") == {}
 
 
-def test_faults_do_not_hide_a_failure_that_needs_none(simulated) -> None:
-    async def scenario(cluster) -> None:
-        app = cluster.start_application(asyncio.sleep, 0.001)
-        await asyncio.sleep(0.002)
-        assert app.running, "it was too quick"
+def test_a_scenario_may_rely_on_its_faults_but_gets_a_warning(simulated) -> None:
+    starts = []
 
-    with pytest.raises(Failed, match=r"(?s)faults:  none.*too quick"):
+    async def main() -> None:
+        starts.append(time.time())
+        await asyncio.sleep(13)
+
+    async def scenario(cluster) -> None:
+        await cluster.start_application(main).result()
+        assert len(starts) > 1, "it has never crashed"
+
+    with pytest.warns(UserWarning, match=r"(?s)seed 0 passes only with its faults.*never crashed"):
+        simulated(scenario, nodes=0, seeds=1, app_faults="crash")
+
+
+def test_a_failure_that_needs_no_fault_is_shown_without_any(simulated) -> None:
+    async def scenario(cluster) -> None:
+        await cluster.start_application(asyncio.sleep, 0.001).result()
+        raise AssertionError("always")
+
+    with pytest.raises(Failed, match=r"(?s)faults:  none.*always"):
         simulated(scenario, nodes=0, seeds=1, app_faults="pause")
+
+
+def test_all_faults_leave_the_clock_by_which_a_test_compares_programs(simulated) -> None:
+    def scenario(cluster):
+        return cluster.start_application(asyncio.sleep, 13).result()
+
+    others = "-pause,-isolation,-crash,-power-loss"
+    assert [*simulated(scenario, nodes=0, seeds=1, app_faults=f"all,{others}")] == ["app-reset"]
 
 
 @pytest.mark.parametrize("options", [{"faults": "crash"}, {"service": "redis"}])

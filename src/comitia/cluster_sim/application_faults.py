@@ -12,7 +12,9 @@ from comitia.cluster_sim.triggers import Trigger, draw_trigger
 
 PREFIX = "app-"
 """Tells the faults of applications from those of members, in a plan and in a report."""
-APPLICATION_FAULTS = ("pause", "isolation", "crash", "power-loss", "reset", "wrong-clock")
+USUAL_FAULTS = ("pause", "isolation", "crash", "power-loss", "reset")
+"""The meaning of `all`.  Tests compare the events of programs by their wall clocks."""
+APPLICATION_FAULTS = (*USUAL_FAULTS, "wrong-clock")
 FEW = 1, 3
 """Even the shortest scenario gets so many faults."""
 RATE = 0.3, 0.8

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,11 +11,12 @@ from typing import Any, NoReturn
 
 from comitia import protocols
 from comitia._deprecated.members import old_keywords
-from comitia.cluster_sim.application_faults import APPLICATION_FAULTS, PREFIX
+from comitia.cluster_sim.application_faults import APPLICATION_FAULTS, PREFIX, USUAL_FAULTS
 from comitia.cluster_sim.counterexample import shrink
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan, parse_faults
-from comitia.cluster_sim.run import RunResult, run_checked
+from comitia.cluster_sim.run import RunResult, run, run_checked
 from comitia.cluster_sim.scenario import Scenario, place_faults
+from comitia.cluster_sim.world import Violation
 from comitia.kernel import Protocol
 from comitia.sim.faults.catalogue import Tool
 from comitia.sim.seed_summary import NO_FAULT_STRUCK, describe_struck
@@ -65,7 +67,7 @@ class SimulateCluster:
             raise ValueError(f"no service {service!r}; there are: {', '.join(WORKLOADS)}")
         found = protocols.load(protocol) if isinstance(protocol, str) else protocol
         common = ClusterSettings(parse_faults(faults), nodes, service=service, seconds=seconds)
-        app_kinds = parse_faults(app_faults, APPLICATION_FAULTS, Tool.APPLICATIONS)
+        app_kinds = parse_faults(app_faults, APPLICATION_FAULTS, Tool.APPLICATIONS, USUAL_FAULTS)
         if app_kinds and scenario is None:
             raise ValueError("app_faults need a scenario that starts an application")
         if nodes < 0 or (nodes == 0 and (common.faults or service)):
@@ -77,13 +79,19 @@ class SimulateCluster:
             plan = plan._replace(thresholds=(), drawn_settings=())
             if nodes == 0:
                 plan = plan._replace(nodes=0)
+            without_faults: Violation | None = None
             if app_kinds or (plan.faults and service is None):
                 calm = plan._replace(faults=(), service=None, rehearses=True)
-                rehearsal = self._run(found, calm, scenario).rehearsal
-                assert rehearsal is not None
+                result = run(found, calm, scenario)
+                if (rehearsal := result.rehearsal) is None:  # the scenario has not even begun
+                    self.fail(str(shrink(found, calm, result, scenario)), seed)
+                without_faults = result.violation
                 plan = place_faults(plan, rehearsal, app_kinds)
                 outlasted |= isinf(rehearsal.lasts_s)
             struck.update(self._run(found, plan, scenario).struck)
+            if without_faults is not None:  # no failure, since a scenario may rely on its faults
+                text = f"seed {seed} passes only with its faults; without: {without_faults.text}"
+                warnings.warn(text, stacklevel=3)
         if common.faults or app_kinds:
             print(describe_struck(struck))
         asked = *common.faults, *(PREFIX + kind for kind in app_kinds)
@@ -101,7 +109,7 @@ class SimulateCluster:
         return dict(struck)
 
     def _run(self, protocol: Protocol, plan: Plan, scenario: Scenario | None) -> RunResult:
-        result = run_checked(protocol, plan, self.twice and not plan.rehearses, scenario)
+        result = run_checked(protocol, plan, self.twice, scenario)
         if result.violation is not None:
             self.fail(str(shrink(protocol, plan, result, scenario)), plan.seed)
         return result

@@ -141,13 +141,16 @@ class Plan(NamedTuple):
 
 
 def parse_faults(
-    text: str, known: Collection[str] = FAULTS, tool: Tool = Tool.CLUSTER
+    text: str,
+    known: Collection[str] = FAULTS,
+    tool: Tool = Tool.CLUSTER,
+    usual: Collection[str] | None = None,
 ) -> tuple[str, ...]:
     """Parse a comma-separated list of faults, `all` or `none`, in which `-name` removes one.
 
-    Raises ValueError for an unknown name.
+    `all` means the `usual` faults, by default all `known`.  Raises ValueError for an unknown name.
     """
-    chosen = select_faults(text, tool, {"all": known, "none": ()})
+    chosen = select_faults(text, tool, {"all": usual or known, "none": ()})
     return tuple(name for name in known if name in chosen)
 
 

@@ -288,7 +288,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
     result.log, result.marks = tuple(world.log), dict(world.marks)
     result.struck = own.struck if own and workload is None else dict(world.struck)
     if own is not None:
-        result.rehearsal = own.rehearsal
+        result.rehearsal = own.rehearsal() if plan.rehearses else None
         result.waiting = tuple(waiting_tasks(cluster)) if world.violation else ()
     return result
 

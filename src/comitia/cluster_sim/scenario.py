@@ -57,13 +57,11 @@ def place_faults(plan: Plan, rehearsal: Rehearsal, application_kinds: Sequence[s
 class ScenarioRun:
     """One run of a scenario."""
 
-    triggers: Triggers
-
     def __init__(self, scenario: Scenario, cluster: SimulatedCluster, plan: Plan) -> None:
         self._scenario, self._cluster, self._plan = scenario, cluster, plan
         self._lasting = contextlib.ExitStack()
         self._lasts_s = inf
-        self.rehearsal: Rehearsal | None = None
+        self.triggers: Triggers | None = None
         self.struck: dict[str, int] = {}
         """The faults that have struck before the scenario ended."""
 
@@ -83,6 +81,7 @@ class ScenarioRun:
     async def run(self) -> None:
         """Await the scenario; then end its applications and their faults."""
         cluster = self._cluster
+        assert self.triggers is not None
         with self._lasting, watch_for_deadlock(cluster):
             await self._scenario(cluster)
         self.triggers.close()
@@ -91,16 +90,22 @@ class ScenarioRun:
             application.kill()
 
     async def rehearse(self) -> None:
-        """Run the scenario as long as faults could begin, and record its events."""
+        """Run the scenario as long as faults could begin."""
         self.prepare()
+        assert self.triggers is not None
         done, _ = await asyncio.wait(
             [asyncio.create_task(self.run())], timeout=self.triggers.window_s
         )
         for task in done:
             task.result()
-        own, passed = self._cluster.world.clients.name, self.triggers.passed.items()
-        self.rehearsal = Rehearsal(
-            {trigger: at_s for trigger, at_s in passed if trigger.machine == own},
-            {trigger: at_s for trigger, at_s in passed if trigger.machine != own},
-            self._lasts_s,
+
+    def rehearsal(self) -> Rehearsal | None:
+        """Return the events of the run, also of one that has failed, if the scenario has begun."""
+        if self.triggers is None:
+            return None
+        world, passed = self._cluster.world, self.triggers.passed.items()
+        return Rehearsal(
+            {trigger: at_s for trigger, at_s in passed if trigger.machine == world.clients.name},
+            {trigger: at_s for trigger, at_s in passed if trigger.machine != world.clients.name},
+            self.triggers.elapsed_s if world.violation else self._lasts_s,
         )
