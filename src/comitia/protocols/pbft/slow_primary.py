@@ -53,16 +53,12 @@ class SlowPrimary(Section):
         if not stuck:
             self.primary_delays = (*self.primary_delays, self.longest_wait)[-MEASUREMENTS:]
             self.longest_wait = 0
-
-    @property
-    def primary_delay_ms(self) -> int:
-        """How long the primary usually takes to order a request; 0 unless that is slow."""
-        ticks = median_low((*[0] * MEASUREMENTS, *self.primary_delays)[-MEASUREMENTS:])
-        return ticks * self.options.status_ms if ticks >= SLOW_TICKS else 0
+            ticks = median_low((*[0] * MEASUREMENTS, *self.primary_delays)[-MEASUREMENTS:])
+            self.primary_delay_ms = ticks * self.options.status_ms if ticks >= SLOW_TICKS else 0
 
     def forget_primary(self) -> None:
         self.unordered_ticks, self.longest_wait, self.primary_delays = Map(), 0, ()
-        self.wanted_views = Map()
+        self.primary_delay_ms, self.wanted_views = 0, Map()
 
     # The owners' wishes.
 

@@ -333,6 +333,7 @@ class State(Replica):
         self.unordered_ticks: Map[Key, int] = Map()  # of the requests without a PRE-PREPARE
         self.longest_wait = 0  # the most such ticks since the last measurement
         self.primary_delays: tuple[int, ...] = ()  # the latest measurements
+        self.primary_delay_ms = 0  # their median, if that counts as slow
         self.wanted_views: Map[NodeId, int] = Map()
 
         # View changes without signatures.
