@@ -420,6 +420,8 @@ class AdminApi:
         host, consent = self._host, self._consent
         agreement = host.application.agreement
         if consent is None or (report := agreement.report()) is None:
+            if consent is not None and (reason := host.waiting) is not None:
+                return error_response(503, f"n{host.id} takes no part yet: {reason}")
             return error_response(409, NO_RECORD)
         if request.method != "POST":
             answer = {"replica": host.id, "challenge": consent.challenge, "report": report}
