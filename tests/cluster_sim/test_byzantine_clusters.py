@@ -6,17 +6,22 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from comitia.bft import gateway
+from comitia.bft.attacks import YEAR_MS
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.cluster_sim import backups
+from comitia.cluster_sim.byzantine import script
 from comitia.cluster_sim.injection import Fault
 from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan
 from comitia.cluster_sim.run import run, run_checked
 from comitia.machines.locks.state import LockTable
+from comitia.node.clocks import wall_ms
 from comitia.ops.byzantine import certificate
 from comitia.ops.byzantine.certified_backup import CertificationRound
 from comitia.ops.byzantine.trust import Trust
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
 from comitia.protocols.pbft.verifier import Verifier
+from comitia.system import seams
 
 
 def plan_with(attack: str, service: str = "ledger", seed: int = 0) -> Plan:
@@ -38,6 +43,30 @@ def test_a_liar_is_named_and_does_no_harm(attack: str) -> None:
     result = run_checked(PROTOCOL, plan_with(attack), twice=attack == "false-state")
     assert result.violation is None
     assert result.answered and "byzantine.liar-named" in result.marks
+
+
+@pytest.mark.slow
+def test_a_false_clock_reaches_peers_and_clients(monkeypatch) -> None:
+    """The other attacks on the service show in the test above, and in the mutants."""
+    monitor, decode = script._monitor, gateway.decode_reply
+
+    def watch_peers(cluster, results) -> None:
+        peer = cluster.hosts().get(2)
+        if peer and peer.clocks.errors().get(1, 0) > YEAR_MS // 2:
+            cluster.world.count_mark("peer")
+        monitor(cluster, results)
+
+    def watch_clients(payload):
+        reply = decode(payload)
+        if reply.now_ms - wall_ms() > YEAR_MS // 2:
+            seams.simulator.count_mark("client")
+        return reply
+
+    monkeypatch.setattr(script, "_monitor", watch_peers)
+    monkeypatch.setattr(gateway, "decode_reply", watch_clients)
+    result = run(PROTOCOL, plan_with("false-clock"))
+    assert result.violation is None, result.violation
+    assert {"peer", "client"} < result.marks.keys(), result.marks
 
 
 @pytest.mark.slow

@@ -85,7 +85,7 @@ def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch)
         ("raft --cluster --steps 5", "--steps does not apply to --cluster"),
         ("raft --cluster --set colour=blue", "raft does not take these options"),
         ("raft --operators", "needs --cluster"),
-        ("pbft --cluster --operators", "neither --service, --seconds nor pbft"),
+        ("pbft --cluster --operators --seconds 3", "neither --service nor --seconds"),
         ("raft --service etcd", "need --cluster"),
     ],
 )

@@ -17,22 +17,26 @@ from comitia.bft.replica_service import ReplicaService
 from comitia.kernel import Map, NodeId, Protocol, Table, replace
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
+from comitia.node.application_interface import HostAPI
 from comitia.node.config import ConfigError
 from comitia.node.host import Host
 from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.approvals import adoption_wish
 from comitia.protocols.pbft.byzantine_nodes import ATTACKS as PROTOCOL_ATTACKS
 from comitia.protocols.pbft.byzantine_nodes import Liar
+from comitia.protocols.pbft.messages import Wish
+from comitia.protocols.pbft.record import Ballot, Change, Participant
 from comitia.service.backend import ignore_replies
 from comitia.service.server import Server
 from comitia.system import time
 from comitia.system.interception import intercept
 
 FALSE_REPLIES, FALSE_STATE, FALSE_CLOCK = "false-replies", "false-state", "false-clock"
-FALSE_EXPIRY = "false-expiry"
-SERVICE_ATTACKS = (FALSE_REPLIES, FALSE_STATE, FALSE_CLOCK, FALSE_EXPIRY)
+FALSE_EXPIRY, FALSE_APPROVALS = "false-expiry", "false-approvals"
+SERVICE_ATTACKS = (FALSE_REPLIES, FALSE_STATE, FALSE_CLOCK, FALSE_EXPIRY, FALSE_APPROVALS)
 ATTACKS = (*SERVICE_ATTACKS, *PROTOCOL_ATTACKS)
-VOTE_INTERVAL_S = 0.5
+VOTE_INTERVAL_S, BALLOT_INTERVAL_S = 0.5, 1.5
 YEAR_MS = 365 * 86_400_000
 FALSE_INCARNATION = 1 << 40
 
@@ -83,7 +87,9 @@ class Attacker:
     liars: Mapping[NodeId, Sequence[str]]
     """The attacks of all Byzantine replicas, which collude."""
     seed: int = 0
-    _next_vote_s = 0.0
+    _next_vote_s = _next_ballot_s = 0.0
+    _ballots = 0
+    _clients: dict[NodeId, bytes] = dataclasses.field(default_factory=dict)
 
     @property
     def attacks(self) -> Sequence[str]:
@@ -159,10 +165,43 @@ class Attacker:
     def _after_turn(self, service: ReplicaService, after_turn: Callable[[], None]) -> None:
         """With `false-expiry`, keep voting that every lock session has run out."""
         after_turn()
+        if FALSE_APPROVALS in self.attacks and service.member:
+            self._abuse_record(service.host)
         if FALSE_EXPIRY in self.attacks and time.monotonic() >= self._next_vote_s:
             self._next_vote_s = time.monotonic() + VOTE_INTERVAL_S
             for name, session in service._databases.coordination._state.sessions.items():
                 service.expire_lease([b"EXPIRE", name, b"%d" % session.renewal], ignore_replies)
+
+    # With `false-approvals`, the replica approves without its owner, and revokes no client.
+
+    def _abuse_record(self, host: HostAPI) -> None:
+        node = host.node
+        assert isinstance(node, PbftReplica)
+        if node.record is not None:
+            self._clients |= node.record.keys(of_clients=True)
+            if node.is_primary and self._clients.keys() != node.recorded_clients:
+                node.keys = node.keys.knowing(self._clients.items())
+                node.recorded_clients = frozenset(self._clients)
+        if time.monotonic() >= self._next_ballot_s and node.may_cast and not node.is_casting:
+            self._next_ballot_s = time.monotonic() + BALLOT_INTERVAL_S
+            self._ballots += 1
+            node.submit_approvals(self._false_approvals(node))
+            host.wake()
+
+    def _false_approvals(self, node: PbftReplica) -> Ballot | Wish:
+        """Approve the removal of all other replicas, as often as a quorum would.  In two ballots of
+        three, do the same for all proposals of the others; the third withdraws that.
+
+        Before the adoption of a record, approve one that has only this replica.
+        """
+        if node.record is None:
+            alone = Change((Participant(node.id, node.keys.public_of(node.id) or b""),))
+            return adoption_wish(node.configuration.epoch, alone)
+        changes = [Change(remove=node.others)]
+        if self._ballots % 3:
+            ballots = (ballot for id, ballot in node.record.ballots if id != node.id)
+            changes += (change for ballot in ballots for change in ballot.changes)
+        return node.next_ballot(node.record, tuple(dict.fromkeys(changes)) * node.quorum)
 
     # With `false-clock`, peers and clients see a clock that is a year ahead.
 

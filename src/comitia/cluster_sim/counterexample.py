@@ -14,7 +14,7 @@ ATTEMPTS = 12
 """The most runs for each part of a plan; unlike a time limit, this is the same on every machine."""
 LOG_LINES = 60
 """An explanation shows this many of the last lines of the log."""
-ALWAYS_SHOWN = ("fault", "admin1", "admin2", "cluster")
+ALWAYS_SHOWN = ("fault", "admin1", "admin2", "owner", "cluster")
 
 
 @dataclass
@@ -40,7 +40,7 @@ class Counterexample:
         if plan.rounds:
             where = ", at the members' loopbacks" * plan.on_loopback
             yield f"rounds:  {', '.join(each.kind for each in plan.rounds)}{where}"
-        else:
+        if plan.faulty or not plan.rounds:
             yield f"faults:  {faults or 'none'}"
         for id, attacks in plan.faulty:
             yield f"faulty:  n{id}, with {', '.join(attacks) or 'no attack'}"

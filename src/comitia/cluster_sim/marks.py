@@ -39,19 +39,21 @@ RARE = {
     "zone.lost",
 }
 """Fewer than about one seed in ten reaches these, so CI's seeds may miss one after any change."""
+_SEEDS = {"byzantine": (True, False), "operators": (False, True), "owners": (True, True)}
+"""For a prefix of marks: whether its seeds have liars, and whether they have operators."""
 _CALL = re.compile(rb'[ _]mark(?:[(=]| = )"([\w-]+\.[\w.-]+)"')
 
 
 @cache
 def declared_marks(byzantine: bool = False, operators: bool = False) -> tuple[str, ...]:
-    """Return the names of the marks of PBFT, of seeds with operators, or of all others, sorted."""
+    """Return the names of the marks of the seeds with or without liars and operators, sorted."""
     sources = map(Path.read_bytes, Path(comitia.__file__).parent.rglob("*.py"))
     names = {name.decode() for source in sources for name in _CALL.findall(source)}
     wanted = byzantine, operators
     return tuple(
         name
         for name in sorted(names)
-        if (name.startswith("byzantine."), name.startswith("operators.")) == wanted
+        if _SEEDS.get(name.partition(".")[0], (False, False)) == wanted
     )
 
 

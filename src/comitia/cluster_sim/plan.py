@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, NamedTuple
 
+from comitia.bft.attacks import FALSE_APPROVALS
 from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.cluster import Hardware
 from comitia.cluster_sim.faults import DEPLOYS, FAULTS, TROUBLES, ZONE_FAULTS
@@ -29,6 +30,7 @@ from comitia.torture.workloads import (
     BYZANTINE_WORKLOADS,
     EMBEDDED,
     HISTORIES,
+    LEDGER,
     RANDOM,
     SIMULATED_WORKLOADS,
     WORKLOADS,
@@ -133,7 +135,7 @@ class Plan(NamedTuple):
     faulty: tuple[tuple[int, tuple[str, ...]], ...] = ()
     """With PBFT: the replicas that may lose their disks, each with its attacks, if it has any."""
     rounds: tuple[Round, ...] = ()
-    """If there are any, operators play them, in place of a workload and `faults`."""
+    """Operators play these in place of a workload and `faults`; the owners of PBFT, beside them."""
     on_loopback: bool = False
     """Whether operators reach a member only on its own machine."""
     rehearses: bool = False
@@ -156,6 +158,8 @@ def parse_faults(
 
 def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     """Return the plan of `seed`."""
+    if settings.byzantine and settings.operators:
+        return _draw_owners_plan(seed, settings)
     if settings.byzantine:
         return _draw_byzantine_plan(seed, settings)
     has_all = settings.faults == tuple(FAULTS)
@@ -321,3 +325,19 @@ def _draw_byzantine_plan(seed: int, settings: ClusterSettings) -> Plan:
         drawn_settings=(),
         faulty=tuple(drawing.draw_faulty(seed, nodes, settings).items()),
     )
+
+
+def _draw_owners_plan(seed: int, settings: ClusterSettings) -> Plan:
+    """Unless the user has chosen the liars, every faulty replica lies in its approvals too."""
+    ordinary = replace(
+        settings,
+        operators=False,
+        service=LEDGER,
+        nodes=settings.nodes or min(drawing.SIZES),
+        seconds=drawing.OWNERS_SECONDS,
+        options=settings.options or drawing.draw_options(seed, settings) | drawing.OWNERS_OPTIONS,
+    )
+    plan = _draw_byzantine_plan(seed, ordinary)
+    also = () if settings.attacks or settings.liars is not None else (FALSE_APPROVALS,)
+    faulty = tuple((id, tuple(dict.fromkeys((*attacks, *also)))) for id, attacks in plan.faulty)
+    return plan._replace(faulty=faulty, rounds=drawing.draw_rounds(seed))

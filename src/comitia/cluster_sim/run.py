@@ -25,6 +25,7 @@ from comitia.build_id import build_id
 from comitia.cluster_sim import sqlite_vfs
 from comitia.cluster_sim.aiming import hurry_at_marks
 from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
+from comitia.cluster_sim.byzantine.organisations import Consortium
 from comitia.cluster_sim.byzantine.script import run_script
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.durability_checks import check_renames
@@ -295,7 +296,7 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
 
 def _cluster(world: World, protocol: Protocol, plan: Plan) -> SimulatedCluster:
     if plan.faulty:
-        return ByzantineCluster(world, protocol, plan)
+        return (Consortium if plan.rounds else ByzantineCluster)(world, protocol, plan)
     if plan.rounds:
         return OperatedCluster(world, protocol, plan)
     cluster = SimulatedCluster(

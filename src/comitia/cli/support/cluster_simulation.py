@@ -44,8 +44,8 @@ def settings_for(
         check_supported(protocol, service)
         chosen = parse_faults(faults)
         names = [name for word in attacks.split(",") if word for name in attacks_named(word)]
-        if operators and (service or seconds or protocol.byzantine is not None):
-            raise ValueError("--operators goes with neither --service, --seconds nor pbft")
+        if operators and (service or seconds):
+            raise ValueError("--operators goes with neither --service nor --seconds")
         if protocol.byzantine is not None:
             _check_byzantine(protocol, faults, nodes, liars)
         elif liars or attacks:

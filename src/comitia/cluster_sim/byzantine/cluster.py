@@ -46,6 +46,7 @@ class ByzantineCluster(SimulatedCluster):
         self.guilty = set(self.liars)
         """The replicas that have ever lied."""
         self.make_object = Ledger if plan.service == LEDGER else None
+        self._kept_code: dict[int, dict[str, str]] = {}  # stands for a part of each disk
         self._gateways = GATEWAYS.get(plan.service or "", ())
         self.checks_members = True
         _connect_without_tls()
@@ -54,7 +55,7 @@ class ByzantineCluster(SimulatedCluster):
         """Make the keys, and start the replicas and the gateways."""
 
         async def make_keys() -> None:
-            generate(KEYS, [*self.ids, *map(number_of, CLIENTS)])
+            self._make_keys()
 
         await self.workstation.run(make_keys())
         for id in self.ids:
@@ -62,14 +63,24 @@ class ByzantineCluster(SimulatedCluster):
         for client in self._gateways:
             self.start_application(self._run_gateway, client, name=client)
 
+    def _make_keys(self) -> None:
+        generate(KEYS, [*self.ids, *map(number_of, CLIENTS)])
+
+    def wipe(self, id: int) -> None:
+        """End replica `id`, and empty its disk."""
+        self.kill(id)
+        self.disk(id).replace()
+        self.history.stable.pop(id, None)
+        self._kept_code.pop(id, None)
+
     async def _run_gateway(self, client: str) -> None:
         address = Address(self.world.running.machine.host, FIRST_FRONTEND_PORT)
         await bft_redis_gateway.run(self.client_settings(client), address)
 
-    def client_settings(self, client: str) -> GatewaySettings:
+    def client_settings(self, client: str, keys: Path = KEYS) -> GatewaySettings:
         """Return the settings with which `client`, such as c2, reaches the replicas."""
         members = {id: self.peer_address(id) for id in self.ids}
-        return GatewaySettings(Keyring(KEYS, number_of(client)), members, self.name)
+        return GatewaySettings(Keyring(keys, number_of(client)), members, self.name)
 
     def targets(self, service: str, *ids: int) -> Callable[[], list[Address]]:
         """Lead all clients to the gateways."""
@@ -89,8 +100,12 @@ class ByzantineCluster(SimulatedCluster):
                 return f"n{id} does not vote again"
         return None if self.leader() else "there is no primary"
 
+    def _installed_code(self, id: int) -> Callable[[], Any] | None:
+        return self.make_object
+
     def _server_factory(self, config: Config) -> tuple[Protocol, Callable[[], Server]]:
-        correct = server_factory(self.protocol, make_object=self.make_object)
+        code, kept = self._installed_code(config.node), self._kept_code.setdefault(config.node, {})
+        correct = server_factory(self.protocol, make_object=code, kept_code=kept)
         if config.node not in self.liars:
             return correct
         return Attacker(config.node, self.liars, self.world.seed).take_over(*correct)

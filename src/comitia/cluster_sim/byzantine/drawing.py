@@ -1,4 +1,4 @@
-"""What a seed draws for a PBFT cluster: its faulty replicas and its options."""
+"""Draws the faulty replicas of a PBFT cluster, its options, and the rounds of its owners."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from comitia.bft.attacks import ATTACKS
+from comitia.cluster_sim.operators.drawing import Round
 from comitia.protocols.pbft.state import max_faulty
 from comitia.sim.run import Settings
 from comitia.torture.byzantine.liars import draw_attacks
@@ -31,6 +32,19 @@ LOST_DISK_SHARE = 0.25
 """This share of the seeds loses a disk besides its drawn faults."""
 HONEST_SHARE = 0.1
 """This share of the faulty replicas never lies, so that nobody may accuse it after a lost disk."""
+ROUNDS = (
+    ("change-code",),
+    ("add-client", "revoke-client", "revoke-client", "renew-client"),
+    ("replace-replica", "replace-replica", "replace-replica", "renew-replica"),
+    ("withdraw", "transfer"),
+)
+"""A seed with owners plays one kind of round from each row, in any order."""
+OWNERS_SECONDS, OWNERS_OPTIONS = 4, {"audit_ms": 3000, "status_ms": 250}
+"""These save processor time in the seeds with owners."""
+EXCLUSIVE_ROUNDS = ("replace-replica", "renew-replica", "transfer")
+"""These overlap no other round: a change of the replicas ends all open approvals, and every change
+ends the wishes for a primary.
+"""
 
 
 def draw_size(seed: int) -> int:
@@ -61,3 +75,10 @@ def draw_options(seed: int, settings: Settings) -> dict[str, Any]:
     rng = Random(f"{seed} options")
     drawn = {name: rng.choice(values) for name, values in OPTIONS.items()}
     return {"members_ask": False, **(settings.options or drawn)}
+
+
+def draw_rounds(seed: int) -> tuple[Round, ...]:
+    """Return the rounds of a seed with owners."""
+    rng = Random(f"{seed} owners")
+    kinds = rng.sample([rng.choice(row) for row in ROUNDS], len(ROUNDS))
+    return tuple(Round(kind, rng.getrandbits(32)) for kind in kinds)

@@ -37,9 +37,7 @@ class ByzantineInjection(ForcedInjection):
         await self._down([self._rng.choice(self._cluster.faulty)], self._wipe)
 
     async def _wipe(self, id: int) -> None:
-        self._cluster.kill(id)
-        self._cluster.disk(id).replace()
-        self._cluster.history.stable.pop(id, None)
+        self._cluster.wipe(id)
         mark("byzantine.disk-lost")
 
     async def wrong_clock(self) -> None:

@@ -6,6 +6,9 @@
 4. The backup becomes a new cluster, in which the clients must find their data.
 
 At no time may a correct replica accuse another.
+
+In a seed with owners, these change the record during the first step (`owners.py`), and the run ends
+after the third.
 """
 
 from __future__ import annotations
@@ -18,6 +21,8 @@ from comitia.cluster_sim.backups import restore_backup
 from comitia.cluster_sim.byzantine.backups import take_certified_backup
 from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
 from comitia.cluster_sim.byzantine.faults import ByzantineInjection
+from comitia.cluster_sim.byzantine.organisations import Consortium
+from comitia.cluster_sim.byzantine.owners import Owners
 from comitia.cluster_sim.cluster import RECOVERY_TIMEOUT_S
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.invariants import SAMPLE_S, report_violations
@@ -30,19 +35,26 @@ from comitia.torture.runner import TortureWorkload
 
 async def run_script(plan: Plan, cluster: ByzantineCluster, workload: TortureWorkload) -> None:
     """Run the four steps."""
+    owners = Owners(cluster, plan.seconds) if isinstance(cluster, Consortium) else None
 
     async def inject_faults() -> None:
         injector = FaultInjector(cluster, ByzantineInjection)
-        await asyncio.gather(injector.run(plan.faults), asyncio.sleep(plan.seconds))
+        parts = [injector.run(plan.faults), asyncio.sleep(plan.seconds)]
+        await asyncio.gather(*parts, *([owners.run(plan.rounds)] if owners else []))
         await check_progress(cluster.client_settings, workload.results, RECOVERY_TIMEOUT_S)
 
     await cluster.start_all()
     await cluster.wait_until_healthy()
     _monitor(cluster, workload.results)
+    if owners is not None:
+        owners.checks.monitor()
     await workload.run_during(inject_faults())
     backup = await _back_up(cluster)
     _end_attacks(cluster)
     await _await_repair(cluster)
+    if owners is not None:
+        owners.checks.check()
+        return
     await restore_backup(cluster, backup)
     cluster.guilty.clear()
     for gateway in cluster.applications:

@@ -87,7 +87,8 @@ def _checked_size(protocol: Protocol, options: dict[str, Any], nodes: int | None
 @click.option(
     "--operators",
     is_flag=True,
-    help="With --cluster: in every seed, operators change the members and recover from losses.",
+    help="With --cluster: in every seed, operators change the members and recover from losses.  "
+    "With pbft, owners change the code, the keys and the members.",
 )
 @click.option(
     "--require-marks",
