@@ -52,7 +52,8 @@ def test_a_false_clock_reaches_peers_and_clients(monkeypatch) -> None:
 
     def watch_peers(cluster, results) -> None:
         peer = cluster.hosts().get(2)
-        if peer and peer.clocks.errors().get(1, 0) > YEAR_MS // 2:
+        report = peer and peer.links.reports.get(1)
+        if report and report.now_ms - wall_ms() > YEAR_MS // 2:
             cluster.world.count_mark("peer")
         monitor(cluster, results)
 

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from comitia.bft.replica_service import ReplicaService
 from comitia.cluster_sim.hooks import HostObserver
 from comitia.cluster_sim.world import World
 from comitia.engine.executor import Executor
@@ -91,6 +92,11 @@ class ClusterHistory:
         return self.applied[bisect_right(self.applied, (time_s, 0)) - 1][1]
 
 
+def lacks_code(host: Host) -> bool:
+    """Return whether `host` is a replica that cannot load its object, and so has no digest."""
+    return isinstance(host.application, ReplicaService) and not host.application.executes
+
+
 class MemberChecks(HostObserver):
     """Checks one `Host`, from before its start."""
 
@@ -153,6 +159,8 @@ class MemberChecks(HostObserver):
         if id in self._history.altered or self._host.repair.damaged or application.stalls.reports:
             return
         if application.ahead:  # it has executed later slots tentatively
+            return
+        if lacks_code(self._host):
             return
         found = {"memory": application.digest()}
         if files:

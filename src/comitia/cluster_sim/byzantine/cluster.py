@@ -9,10 +9,11 @@ from typing import Any
 
 from comitia.bft.attacks import Attacker
 from comitia.bft.ledger import Ledger
+from comitia.bft.objects.code import FIRST
 from comitia.bft.replica_links import GatewaySettings
 from comitia.cluster_sim.cluster import FIRST_FRONTEND_PORT, SimulatedCluster
 from comitia.cluster_sim.durability_checks import DurabilityChecks
-from comitia.cluster_sim.member_checks import MemberChecks
+from comitia.cluster_sim.member_checks import MemberChecks, lacks_code
 from comitia.cluster_sim.network import ListeningSocket
 from comitia.cluster_sim.plan import Plan
 from comitia.cluster_sim.world import World
@@ -73,6 +74,10 @@ class ByzantineCluster(SimulatedCluster):
         self.history.stable.pop(id, None)
         self._kept_code.pop(id, None)
 
+    def has_agreed_on_code(self, id: int) -> bool:
+        """Return whether the data of replica `id` show which code the cluster has agreed on."""
+        return FIRST in self._kept_code.get(id, ())
+
     async def _run_gateway(self, client: str) -> None:
         address = Address(self.world.running.machine.host, FIRST_FRONTEND_PORT)
         await bft_redis_gateway.run(self.client_settings(client), address)
@@ -98,6 +103,8 @@ class ByzantineCluster(SimulatedCluster):
                 return f"the disk of n{id} takes no writes: {disk}"
             if host.view.role == "rejoining":
                 return f"n{id} does not vote again"
+            if lacks_code(host):
+                return f"n{id} lacks the code in force"
         return None if self.leader() else "there is no primary"
 
     def _installed_code(self, id: int) -> Callable[[], Any] | None:

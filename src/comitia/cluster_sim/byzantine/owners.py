@@ -212,7 +212,15 @@ class Owners:
         await holder.stop()
 
     async def _install(self, ids: Iterable[NodeId]) -> None:
+        """A replica refuses new fields on data that precede the first agreement on code.  Its owner
+        waits until it has caught up, or empties the disk of a faulty one, which may never do so.
+        """
         for id in ids:
+            has_agreed = partial(self._cluster.has_agreed_on_code, id)
+            if id not in self._cluster.faulty:
+                await self._until(has_agreed, f"n{id} does not catch up")
+            elif not has_agreed():
+                self._cluster.wipe(id)
             self._world.note("owner", f"n{id} restarts with the new code")
             self._cluster.owners[id].code = self._code
             await self._cluster.restart(id)
