@@ -8,6 +8,7 @@ import pytest
 
 from comitia.bft import gateway
 from comitia.bft.attacks import YEAR_MS
+from comitia.bft.objects.honest_differences import HonestDifferences
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.cluster_sim import backups
 from comitia.cluster_sim.byzantine import script
@@ -134,7 +135,10 @@ MUTANTS = [
     ),
     Mutant(
         "a replica keeps its false state",
-        [(PbftReplica, "on_own_state_contradicted", nothing)],
+        [
+            (PbftReplica, "on_own_state_contradicted", nothing),
+            (HonestDifferences, "requests", lambda *_: []),  # it would fetch the state too
+        ],
         "false-state",
         "repair",
     ),
