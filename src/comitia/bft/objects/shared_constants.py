@@ -22,7 +22,7 @@ def stored_constant(instance: object, program: Program) -> str:
     for module in sorted(program.source.modules):
         for name, value in getattr(sys.modules.get(module), "__dict__", {}).items():
             if not name.startswith("__") and not held.isdisjoint(_mutable_parts(value, program)):
-                return name
+                return str(name)
     return ""
 
 

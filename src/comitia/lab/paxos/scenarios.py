@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 
 from comitia.kernel import NodeId
@@ -198,7 +199,8 @@ def everyone_restarts(run: PaxosDirector) -> None:
     a = run.ids[0]
     run.choose(a, *run.majority_with(a))
     run.restart(*run.ids)
-    run.decide(b := run.rng.choose(run.ids), *run.majority_with(b))
+    b = run.rng.choose(run.ids)
+    run.decide(b, *run.majority_with(b))
 
 
 def proposers_duel(run: PaxosDirector) -> None:
@@ -245,7 +247,8 @@ def random_rounds(run: PaxosDirector) -> None:
 def random_messages(run: PaxosDirector) -> None:
     """Deliver single messages in any order, those of a node to itself too."""
     run.holds_own_messages = True
-    moves = [run.submit] * 3 + [run.restart, partial(_let_time_pass, run)]
+    moves: list[Callable[[NodeId], object]] = [run.submit] * 3
+    moves += [run.restart, partial(_let_time_pass, run)]
     for _ in range(run.rng.between(20, 90)):
         run.take()
         if not run.held or run.one_in(8):

@@ -60,7 +60,7 @@ class RaftDirector(Director):
         """Return whether `id` runs, and regards itself as leader."""
         return self.latest_views[id].role == LEADER and self.is_up(id)
 
-    def leader_of(self, group: Collection[NodeId]) -> NodeId:
+    def leader_among(self, group: Collection[NodeId]) -> NodeId:
         """Return the node that leads the newest term in `group`, or 0."""
         newest = max(map(self.term, group))
         return next((id for id in group if self.leads(id) and self.term(id) == newest), 0)
@@ -74,19 +74,19 @@ class RaftDirector(Director):
 
     def await_leader(self, group: Collection[NodeId], rule: str = "Election") -> NodeId:
         """Expect that some node of `group` leads it; return that node."""
-        self.expect(rule, f"one of {names(group)} leads", lambda: self.leader_of(group))
-        return self.leader_of(group)
+        self.expect(rule, f"one of {names(group)} leads", lambda: self.leader_among(group))
+        return self.leader_among(group)
 
     def await_followers(self, group: Collection[NodeId]) -> NodeId:
         """Expect that some node leads `group`, and that the others follow it; return that node."""
 
         def settled() -> bool:
-            leader = self.leader_of(group)
+            leader = self.leader_among(group)
             return bool(leader) and all(id == leader or self.follows(id, leader) for id in group)
 
         self.await_leader(group)
         self.expect("Followers", f"one of {names(group)} leads, and the others follow", settled)
-        return self.leader_of(group)
+        return self.leader_among(group)
 
     def stand(self, candidate: NodeId, *voters: NodeId) -> list[Packet]:
         """Let `candidate` begin a new term, and return its requests for votes, held back.
@@ -123,7 +123,7 @@ class RaftDirector(Director):
                 self.wait(MAX_TIMEOUT_MS + MAX_HEARTBEAT_MS)
                 self.take()  # or a voter's last request would arrive, and that voter would win
             self.connect(group, clocks=[candidate])
-            if self.wait(4 * MAX_TIMEOUT_MS, lambda: self.leader_of(group) == candidate):
+            if self.wait(4 * MAX_TIMEOUT_MS, lambda: self.leader_among(group) == candidate):
                 return True
         return False
 

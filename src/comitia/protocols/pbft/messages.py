@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Literal, TypeVar
+from typing import Literal, TypeVar, cast
 
 import msgspec
 
@@ -179,7 +179,7 @@ class Executed(Record):
     @property
     def signed_form(self) -> tuple[object, ...]:
         """The fields that digests cover.  Without a record, they are those of older versions."""
-        fields = msgspec.structs.astuple(self)
+        fields = msgspec.structs.astuple(cast("msgspec.Struct", self))
         return fields[:-1] if self.record is None else fields
 
 

@@ -42,7 +42,9 @@ def _probe(make: Callable[..., Node], size: int, workload: Workload) -> bool:
     plan = draw_plan(Rng(0, "plan"), (), (size,), clients=1)
     sim = Simulation(0, plan, lambda id, _: make(id, voters), (), workload, plain_view)
     members, newcomer = frozenset(voters), frozenset({size + 1})
-    for advance in (sim.begin, *[partial(sim.run, STEPS_PER_ROUND)] * ROUNDS):
+    rounds: list[Callable[[], object]] = [partial(sim.run, STEPS_PER_ROUND)] * ROUNDS
+    rounds.insert(0, sim.begin)
+    for advance in rounds:
         try:
             advance()
         except USER_ERRORS:
