@@ -29,6 +29,7 @@ from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.node.tls.keyring import Keyring, generate, public_text
 from comitia.ops import admin_requests, leadership, membership, status_requests
 from comitia.ops.backup import _predates_signatures
+from comitia.ops.byzantine.trust import Trust, configured
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, service_addresses
 from comitia.ops.doctor import check_cluster
 from comitia.ops.events import corroborated
@@ -353,3 +354,20 @@ def test_the_tools_follow_a_change_of_members_beyond_client_toml(replicas, tmp_p
     for status in (status_with(1, 2, 3, 4, 5), status_with(1, 2, 3, 5)):
         assert status.startswith(HEALTHY) and " n5 " in status
     assert "n4 is missing from the keys" in status_with(1, 2, 3)
+
+
+@pytest.mark.heavy
+def test_with_a_record_no_command_goes_to_a_rival_s_http_port(replicas, tmp_path, monkeypatch):
+    def at_any_port(method, at, path, **limits):
+        return replicas.call(method, f"127.0.0.1:{at[4]}" if at.startswith("host") else at, path)
+
+    monkeypatch.setattr(status_requests, "call", at_any_port)
+    file, members = tmp_path / "client.toml", {id: Address(f"host{id}", 7101) for id in IDS}
+    write_client_file(file, "demo", members, replicas.directory, "c1")
+    with configured.trusting(Trust.of_client_file(file)):
+        replicas.claim(1, facts={"record": "since slot 5"})
+        assert tuple(sorted(cluster_status(ALL[1:2]).where.values())) == ALL
+        replicas.claim(2, 3, 4, facts={"record": "since slot 5"})
+        replicas.claim(1, facts={})
+        where = cluster_status(ALL[1:2]).where
+    assert where == {id: f"host{id}:7101/n{id}" for id in IDS} | {2: ALL[1]}

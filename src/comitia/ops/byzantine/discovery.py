@@ -4,7 +4,8 @@ With the operator's keys, a status counts if its replica has signed it, and addr
 hints.  Without them, most of the nodes that the operator has named decide who the replicas are.
 
 With a client.toml, the replicas also answer at their peer ports, which even rivals open to each
-other.  A command that only reads prefers those.
+other.  A command that only reads prefers those.  Once the owners have adopted a record, no command
+uses an HTTP port that the operator has not named, because a rival would get the password there.
 """
 
 from __future__ import annotations
@@ -55,17 +56,25 @@ def poll_replicas(
     # A client's key may read less at a peer port than its holder may at an HTTP port.
     loses_nothing = trust.ports.has_replica_key or all(map(replica_at, requests.answers))
     prefers_peer_ports = only_reads and loses_nothing
-    found, failed, where = _poll(nodes, requests, trust, prefers_peer_ports)
+    with_record = {
+        replica_at(at) for at, answer in requests.answers.items() if "record" in answer.status.facts
+    }
+    seeks_http = len(with_record - {None}) < trust.needed
+    found, failed, where = _poll(nodes, requests, trust, prefers_peer_ports, seeks_http)
     # Like a program, follow a change of members that f + 1 of the listed replicas report.
     known, voters = trust.ports.public_keys, set(found.agreed.voters)
     if found.confirmed and voters <= known.keys() and not voters <= trust.keys.keys():
         present = dataclasses.replace(trust, keys={id: known[id] for id in sorted(voters)})
-        return _poll(nodes, requests, present, prefers_peer_ports)
+        return _poll(nodes, requests, present, prefers_peer_ports, seeks_http)
     return found, failed, where
 
 
 def _poll(
-    nodes: Sequence[str], requests: StatusRequests, trust: Trust | None, prefers_peer_ports: bool
+    nodes: Sequence[str],
+    requests: StatusRequests,
+    trust: Trust | None,
+    prefers_peer_ports: bool,
+    seeks_http: bool = True,
 ) -> _Poll:
     requests.ask(nodes)
     named = {at: requests.answers[at] for at in nodes if at in requests.answers}
@@ -81,7 +90,7 @@ def _poll(
         # A machine that hangs costs only one timeout.
         settled = {replica_at(at) for at in (*requests.answers, *requests.timed_out)}
         wanted = sorted(id for id in ids if not (prefers_peer_ports and id in settled))
-        books = [_address_book(at, answer) for at, answer in sources.items()]
+        books = [_address_book(at, answer) for at, answer in sources.items() if seeks_http]
         requests.ask(book[id] for book in books for id in wanted if id in book)
         where = _locate(requests.answers, roster, prefers_peer_ports)
         sources = {at: requests.answers[at] for at in where.values()}

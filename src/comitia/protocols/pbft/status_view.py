@@ -36,6 +36,7 @@ def view(node: PbftReplica) -> View:
             ("waiting", str(len(node.waiting))),
             ("snapshot", f"{node.snapshot}, {'proved' if node.proof else 'not proved yet'}"),
             ("audited", str(node.audited_slot)),
+            *([] if node.record is None else [("record", f"since slot {node.record.slot}")]),
             *((f"dismissed n{id}", str(slot)) for id, slot in node.dismissed),
         ),
         quorum=node.quorum,
