@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
@@ -30,6 +31,7 @@ import msgspec
 from comitia.kernel import NodeId
 from comitia.kernel.request import MARKER_PREFIX, KeepsRecord, Propose
 from comitia.node.admin.attestation import SignedStatement, StateDigest, StateStatement, attest
+from comitia.node.clocks import wall_ms
 from comitia.node.storage.backup_file import BackupEncoder, BackupHeader
 from comitia.node.storage.compaction import SnapshotBusy, StateCopy
 from comitia.system import time
@@ -54,6 +56,9 @@ REST_FACTOR, REST_CREDIT_S = 3, 30.0
 """Another owner rests this many times as long as it has reserved the state.  It may be this far in
 arrears, so that it can repeat a failed attempt.
 """
+MAX_SKEW_MINUTES = 10
+"""How far the date that another owner gives its backup may be from this replica's clock."""
+VERSION_FORM = re.compile(r"[0-9A-Za-z.+!-]{0,64}")
 POLL_S = 0.01
 READ_BYTES = 1 << 20
 
@@ -73,6 +78,19 @@ class CertifyRequest(msgspec.Struct, kw_only=True):
 def challenge_of(secret: bytes) -> bytes:
     """Return the hash that announces `secret`."""
     return blake2b(secret, digest_size=32, person=b"marker").digest()
+
+
+def _check_claims(request: CertifyRequest) -> None:
+    """Raise SnapshotBusy unless this replica can sign the date and the version in `request`.
+
+    A rival could otherwise pass off a state from before its payment as the latest backup.
+    """
+    if abs(request.taken_ms - wall_ms()) > MAX_SKEW_MINUTES * 60_000:
+        raise SnapshotBusy(
+            f"your clock and this replica's differ by more than {MAX_SKEW_MINUTES} minutes"
+        )
+    if not VERSION_FORM.fullmatch(request.version):
+        raise SnapshotBusy("the request names no version of Comitia")
 
 
 class _Backup:
@@ -104,6 +122,8 @@ class Certification:
         """Reserve the state for a copy, so that no snapshot is reading it at the marker."""
         if (reason := self._host.waiting) is not None:
             raise SnapshotBusy(reason)
+        if owner != OPERATOR:
+            _check_claims(request)
         compaction, deadline_s = self._host.snapshots.compaction, time.monotonic() + PREPARE_S
         while time.monotonic() < deadline_s and (compaction.reads_state or self._rest_s(owner)):
             await asyncio.sleep(POLL_S)
