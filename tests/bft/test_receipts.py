@@ -24,7 +24,7 @@ COMMAND, REPLY = [b"INCRBY", b"k", b"5"], pack_replies([5])
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory):
-    generate(directory := tmp_path_factory.mktemp("keys"), [1, 2, 3, 4, 5])
+    generate(directory := tmp_path_factory.mktemp("keys"), [1, 2, 3, 4, 5, -1, -2])
     return directory
 
 
@@ -90,6 +90,14 @@ def test_a_liar_forges_nothing_alone_or_with_a_replaced_one(directory):
         verify_receipt(json.dumps(alone).encode(), keys_of(directory, 1, 2, 3, 4))
     with pytest.raises(InvalidReceipt, match="needs 3 signatures"):
         verify_receipt(receipt_of(directory, 4, 5), directory)
+
+
+def test_the_signatures_of_clients_do_not_count(directory):
+    statement = Execution.of("comitia", CLIENT, 1, 0, COMMAND, REPLY).signed_bytes
+    liars = {id: Ed25519.of(Keyring(directory, id).seed, {}).sign(statement) for id in (4, -1, -2)}
+    forged = Receipt.of("comitia", CLIENT, COMMAND, Endorsement(REPLY, 1, 0, liars))
+    with pytest.raises(InvalidReceipt, match="has 1"):
+        verify_receipt(bytes(forged), Keyring(directory, 1).public)
 
 
 def test_a_client_gets_no_signature_on_another_command_with_the_same_number(directory):

@@ -194,7 +194,8 @@ def verify_receipt(
     Raises InvalidReceipt, KeysError and OSError.
     """
     data = receipt if isinstance(receipt, bytes) else Path(receipt).read_bytes()
-    trusted = keys if isinstance(keys, Mapping) else replica_keys(Path(keys))
+    known = keys if isinstance(keys, Mapping) else replica_keys(Path(keys))
+    trusted = {id: key for id, key in known.items() if id > 0}  # a client is no witness
     verifier = Ed25519.of(b"", trusted)
     try:
         file = msgspec.json.decode(data, type=_File)
