@@ -8,6 +8,7 @@ import shutil
 import socket
 from pathlib import Path
 
+import msgspec
 import pytest
 from processes import serving, wait
 from test_pbft import patient
@@ -27,7 +28,8 @@ from comitia.ops.byzantine import record
 from comitia.ops.byzantine.certified_backup import CertificationRound
 from comitia.ops.byzantine.trust import Trust, configured
 from comitia.ops.local_setup import stored_identities
-from comitia.protocols.pbft.record import Change
+from comitia.ops.rescue.surviving_data import read_surviving_data
+from comitia.protocols.pbft.record import Change, ClusterRecord
 
 pytestmark = pytest.mark.slow
 
@@ -181,7 +183,7 @@ def test_no_password_goes_to_a_peer_port_or_with_a_status_request(consortium, mo
         assert "authorization" not in credentials.headers_for("POST", "two:7101/n2")
 
 
-def test_owners_restore_one_cluster_which_keeps_a_revocation(consortium, tmp_path):
+def test_owners_restore_one_cluster_which_keeps_a_revocation(consortium, tmp_path, refused_ports):
     keys, backup = consortium.directory / "keys", tmp_path / "backup"
     stale_keys = shutil.copytree(keys, tmp_path / "new" / "keys")
     owners = [f"127.0.0.1:{consortium.http[id]}" for id in (1, 2, 3)]
@@ -191,6 +193,9 @@ def test_owners_restore_one_cluster_which_keeps_a_revocation(consortium, tmp_pat
         wait(lambda at=owner: record.read_record(at).record, "the record")
         record.approve(owner, keys, Change(remove=(-5,)))
     run("backup", backup, "--client-config", consortium.files["n1"])
+    refused_ports.clear()
+    run("log", "info", "--client-config", consortium.files["n1"], "--node", owners[0], code=1)
+    assert refused_ports == {consortium.http[1]}, "the password goes to no rival"
 
     def restore(name, *options):
         run("restore", backup, "--data", tmp_path / name, "--keys", keys, "--yes", *options)
@@ -206,6 +211,11 @@ def test_owners_restore_one_cluster_which_keeps_a_revocation(consortium, tmp_pat
         assert cluster.client(1).get("owner") == b"correct"
         kept = record.read_record(f"127.0.0.1:{cluster.http[4]}").record
         assert len(kept.revoked) == 1 and -5 not in dict(kept.keys(of_clients=True))
+
+    survivors = tuple(tmp_path / "new" / name for name in ("n1", "n2", "n4"))
+    with read_surviving_data(survivors, tmp_path, load_class=lambda *_: Ledger) as surviving:
+        rescued = msgspec.msgpack.decode(surviving.backup.header.record, type=ClusterRecord)
+    assert (rescued.participants, rescued.revoked) == (kept.participants, kept.revoked)
 
     # The same keys must not begin that cluster again.
     shutil.rmtree(tmp_path / "new" / "n3")

@@ -77,6 +77,7 @@ def _notes_for_owners(cluster: NewCluster, had_record: bool) -> list[str]:
     if cluster.record:
         lines.append("  it keeps the record's keys and revocations, so the replicas need their old")
         lines.append("    keys; for other replicas or keys, add --nodes")
+        lines.append("  LOST: later changes of the record; a key revoked since then is valid again")
     elif had_record:
         lines.append("  LOST: the record; members.pem decides again, and must have no revoked key")
     if cluster.is_reproducible:
