@@ -11,6 +11,7 @@ import test_pbft_large as large
 import test_pbft_lost_disks as disks
 import test_pbft_membership as members
 import test_pbft_read_only as reads
+import test_pbft_record as record
 import test_pbft_rules as rules
 import test_pbft_tentative as tentative
 from mutants_by_rule import dies_by, uniform
@@ -367,6 +368,32 @@ BY_RULE = [
             "pass",
         ),
         members.test_a_member_with_a_new_key_is_believed_by_it_alone,
+    ),
+    (
+        edited("f + 1 owners change the record", R.count_ballot, ">= self.quorum", "> self.faults"),
+        record.test_two_owners_change_nothing_in_either_way,
+    ),
+    (
+        edited(
+            "a delayed ballot undoes a later one",
+            R.count_ballot,
+            "or ballot.number != record.ballot_of(replica).number + 1",
+            "",
+        ),
+        record.test_a_withdrawn_approval_does_not_return_with_a_delayed_ballot,
+    ),
+    (
+        edited(
+            "requests behind a change of the record are executed with it",
+            R.execute_next,
+            "execute(self.executed, new[:count])",
+            "execute(self.executed, new)",
+        ),
+        record.test_a_change_is_the_last_slot_of_its_configuration,
+    ),
+    (
+        replaced("a revoked client stays a client", is_client=lambda self, id: id < 0),
+        partial(record.test_a_key_is_added_renewed_and_revoked, "signatures"),
     ),
     (
         edited(

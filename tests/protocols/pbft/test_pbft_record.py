@@ -34,7 +34,7 @@ from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX
 
 pytestmark = pytest.mark.heavy
 
-KEYS = {id: b"key %d" % id for id in (-2, -1, 1, 2, 3, 4, 5)}
+KEYS = {id: b"key %d" % id for id in (-2, -1, 1, 2, 3, 4, 5, 6)}
 FIRST = Change(tuple(Participant(id, KEYS[id]) for id in (-2, -1, 1, 2, 3, 4)))
 REVOKE = Change(remove=(-2,))
 
@@ -229,6 +229,25 @@ def test_a_newcomer_learns_the_record_from_a_snapshot_and_replaces_a_replica():
     cluster.send(cluster.request(-1, b"x"))
     cluster.elapse(lambda: b"x" in cluster.executed(5))
     assert b"revoked" not in cluster.executed(1)
+
+
+@pytest.mark.campaign
+def test_a_replica_that_was_away_follows_the_replacement_of_two_at_once():
+    cluster = Consortium()
+    cluster.crash(4)
+    cluster.approve(REVOKE, 1, 2, 3)
+    cluster.start(5), cluster.start(6)
+    cluster.approve(Change(tuple(Participant(id, KEYS[id]) for id in (5, 6)), (1, 2)), 1, 2, 3)
+    cluster.elapse(lambda: {node.members for node in cluster.nodes.values()} == {(3, 4, 5, 6)})
+    cluster.crash(1, 2)
+    cluster.approve(Change(code="v2"), 3, 5, 6)
+    for id in (3, 5, 6):
+        cluster.compact(id)
+    cluster.start(4)
+    cluster.elapse(lambda: cluster.nodes[4].record.code == "v2")
+    cluster.crash(3)
+    cluster.approve(Change(code="v3"), 4, 5, 6)
+    assert cluster.installed and cluster.clients() == [-1] and cluster.nodes[4].record.code == "v3"
 
 
 def test_replicas_that_cannot_verify_old_changes_help_to_prove_new_ones():
