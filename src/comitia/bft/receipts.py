@@ -106,7 +106,8 @@ class Receipt:
     @property
     def reply(self) -> Reply:
         """The reply to `command`, before a result of a method is decoded."""
-        return unpack_replies(self._file.reply)[0]
+        replies: list[Reply] = unpack_replies(self._file.reply)
+        return replies[0]
 
     @property
     def method(self) -> str | None:

@@ -12,7 +12,7 @@ from typing import Protocol
 import msgspec
 
 from comitia.bft.record_report import Decision, RecordReport, report_of
-from comitia.kernel import NodeId, Request
+from comitia.kernel import NodeId, Request, replace
 from comitia.machines.state_machine import StateMachine
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import wall_ms
@@ -58,7 +58,7 @@ class RecordKeeper(Agreement):
             if change.code and (objection := self._runner.objection_to_code(change.code)):
                 raise ValueError(f"the code {change.code} is not approved: {objection}")
             if record is None and not change.code:
-                change = msgspec.structs.replace(change, code=self._runner.code_in_force)
+                change = replace(change, code=self._runner.code_in_force)
             for each in change.add:
                 _check_certificate(each)
                 if record and each.id > 0 and each.id not in record.replicas and not each.address:

@@ -14,7 +14,9 @@ R = TypeVar("R", bound="Record")
 
 if TYPE_CHECKING:
 
-    @dataclass_transform(frozen_default=True, order_default=False)
+    @dataclass_transform(
+        frozen_default=True, order_default=False, field_specifiers=(msgspec.field,)
+    )
     class Record:
         """An immutable value with named fields, such as a log entry or a ballot."""
 

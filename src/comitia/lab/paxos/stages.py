@@ -38,7 +38,8 @@ def _models(protocol: Protocol) -> Iterator[Model]:
 def _counting_node(protocol: Protocol, id: NodeId, ids: tuple[NodeId, ...]) -> Node:
     """Return a node that counts its timeouts, since only the student knows its proposal numbers."""
     node = protocol.make(id, ids)
-    node.__class__ = _counting_class(type(node))
+    base: type = type(node)
+    node.__class__ = _counting_class(base)
     return node
 
 

@@ -93,7 +93,7 @@ class _Client:
             try:
                 port = self.cluster.ports[id].redis
                 with redis.Redis("127.0.0.1", port, socket_timeout=PATIENCE_S) as client:
-                    return client.execute_command(*command)  # type: ignore[no-untyped-call]
+                    return client.execute_command(*command)
             except redis.RedisError as error:
                 self.cluster.serving(id)  # raises NodeFailed if the process has ended
                 if time.monotonic() > deadline_s:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from comitia.check.ladder import RUNGS, bounded
 from comitia.kernel import Model, Protocol
 from comitia.kernel.leader_invariants import derive_invariants
+from comitia.lab.observation import Rules
 from comitia.lab.raft import client_scenarios as clients
 from comitia.lab.raft import election_scenarios as elections
 from comitia.lab.raft import log_scenarios as logs
@@ -34,10 +36,10 @@ def _late(script: Script, sizes: Sequence[int] = (3,), seeds: int = 6) -> Trial:
 
 
 def _clients_retry(solution: Solution) -> Finding | Remark | None:
-    counter = getattr(solution.module, "Counter", None)
+    counter: Any = getattr(solution.module, "Counter", None)
     if not hasattr(counter, "increment"):
         return Finding("ExactlyOnce", f"{solution.path.name} has no Counter with `increment`")
-    with_counter = (*rules.ALL, partial(rules.ExactlyOnce, counter))
+    with_counter: Rules = (*rules.ALL, partial(rules.ExactlyOnce, counter))
     return scenario_trial(RaftDirector, clients.clients_retry, with_counter, seeds=2).run(solution)
 
 
