@@ -87,6 +87,14 @@ def test_without_a_cluster_every_operator_is_told_how_to_start_one(
     assert "start one with `comitia up`" in comitia(*verb.split(), "--node", nowhere, code=1)
 
 
+def test_with_a_client_file_the_advice_is_about_its_replicas(tmp_path: Path) -> None:
+    nowhere, file = f"127.0.0.1:{free_ports(1)[0]}", tmp_path / "client.toml"
+    comitia("keys", "generate", str(tmp_path / "keys"), "n1", "c1", code=0)
+    file.write_text(f'members = {{ 1 = "{nowhere}" }}')
+    said = comitia("status", "--client-config", str(file), "--node", nowhere, code=1)
+    assert "peer addresses" in said and "comitia up" not in said
+
+
 def test_what_does_not_speak_redis_is_not_measured_for_long(tmp_path: Path) -> None:
     import threading
 

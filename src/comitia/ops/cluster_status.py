@@ -87,10 +87,10 @@ def cluster_status(nodes: tuple[str, ...], only_reads: bool = False) -> ClusterS
     try:
         return poll_nodes(nodes or DEFAULT_NODES, only_reads=only_reads)
     except ConnectionError as error:
-        raise ClusterUnreachable(
-            f"no node answers: {error}\nstart one with `comitia up`, or name one "
-            "with --node HOST:PORT (its HTTP address)"
-        ) from error
+        advice = "start one with `comitia up`, or name one with --node HOST:PORT (its HTTP address)"
+        if only_reads and configured.trust and configured.trust.ports:
+            advice = "start the replicas, or check their peer addresses in --client-config"
+        raise ClusterUnreachable(f"no node answers: {error}\n{advice}") from error
 
 
 def service_addresses(nodes: tuple[str, ...], service: str) -> list[str]:

@@ -56,7 +56,11 @@ def print_next_steps(cluster: NewCluster) -> None:
             "node=1 and so on, as the data directory of comitia.open"
         )
         return
-    click.echo(f"made; on this machine:  comitia up --data {cluster.data}")
+    if cluster.is_reproducible:
+        click.echo(f"made; an owner needs only its own replica's directory in {cluster.data}")
+        click.echo(f"with all private keys on this machine:  comitia up --data {cluster.data}")
+    else:
+        click.echo(f"made; on this machine:  comitia up --data {cluster.data}")
     serve = f"comitia serve --cluster-name {cluster.name} --id ..."
     if cluster.protocol.byzantine is not None:
         serve += f" --protocol {cluster.protocol.name} --options members_ask=false"

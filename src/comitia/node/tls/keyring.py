@@ -147,7 +147,10 @@ class Keyring:
         self.certificates = certificates_in(self._members_path)
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
         if self.certificates.get(id) is None:
-            raise KeysError(f"{directory / MEMBERS} has no certificate of {name_of(id)}")
+            raise KeysError(
+                f"{directory / MEMBERS} has no certificate of {name_of(id)}: the key is revoked, "
+                "or this file is older than the key"
+            )
 
     @property
     def public(self) -> Mapping[NodeId, bytes]:

@@ -34,7 +34,7 @@ def code_notes(replicas: ReplicaStatuses) -> Iterator[str]:
         if in_force and code != in_force:
             step = "it takes effect when all replicas have it"
             if recorded:
-                step = f"to approve it: comitia record approve --code {code}"
+                step = f"to approve it: comitia record approve --code {code} --keys DIRECTORY"
             yield f"{', '.join(names)}: other code is installed, {code}; {step}"
     if in_force and recorded and in_force != recorded:
         yield f"the record names the code {recorded}, but {in_force} is still in force"

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from comitia.bft.record_report import Decision, RecordReport
-from comitia.clients.admin import call
+from comitia.clients.admin import call, status_of
 from comitia.clients.untrusted import printable
 from comitia.kernel import NodeId
 from comitia.node.admin.owner_consent import SignedDecision
@@ -56,7 +56,8 @@ def change_for(
 ) -> Change:
     """Return the change that adds those keys in `files` which the record lacks, and does the rest.
 
-    An organisation exports all of its keys, also those that stay as they are.
+    An organisation exports all of its keys, also those that stay as they are.  `code` is a digest,
+    or "installed" for the code with which the replica has started.
     """
     record, addresses = read_record(node).record, addresses or {}
     offered = {each for file in files for each in participants_in(file, addresses)}
@@ -67,6 +68,8 @@ def change_for(
     add = tuple(sorted(new, key=lambda each: each.id))
     if offered and not add:
         raise OperationError("the record has all of these keys already: see `comitia record show`")
+    if code == "installed":
+        code = _installed_code(node)
     return Change(add, tuple(sorted(set(remove))), code, tuple(sorted(set(dismiss))))
 
 
@@ -98,6 +101,21 @@ def withdraw(node: str, keys: Path, name: str) -> RecordReport:
     is_adoption = report.record is None and any(each.name == name for each in report.proposals)
     change = Change() if is_adoption else _named(report, name)
     return _decide(node, keys, Decision(change, withdraws=True))
+
+
+def _installed_code(node: str) -> str:
+    try:
+        facts = status_of(node).facts
+    except OSError as error:
+        raise OperationError(f"{node}: {printable(str(error))}") from error
+    if "code_installed" not in facts:
+        raise OperationError(f"{node}: this replica runs no object")
+    if facts["code_installed"] == facts.get("code_recorded"):
+        raise OperationError(
+            "the record already names the code with which your replica has started; "
+            "after installing other code, restart the replica"
+        )
+    return facts["code_installed"]
 
 
 def _named(report: RecordReport, name: str) -> Change:

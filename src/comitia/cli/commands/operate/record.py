@@ -128,7 +128,12 @@ def adopt(node: str, keys: Path) -> None:
 @click.option(
     "--remove", multiple=True, type=_id, metavar="NAME", help="Revoke this client or replica."
 )
-@click.option("--code", default="", metavar="DIGEST", help="Run this version of the class.")
+@click.option(
+    "--code",
+    default="",
+    metavar="DIGEST",
+    help="Run this version of the class; `installed` is the one with which your replica started.",
+)
 @click.option(
     "--dismiss",
     multiple=True,
@@ -158,7 +163,10 @@ def approve(
     if bool(proposal) == any((add, places, remove, code, dismiss)):
         raise click.UsageError("give either the name of a proposal, or the options of a change")
     change = proposal or change_for(node, add, dict(places), remove, code, dismiss)
-    _print(approve(node, keys, change))
+    _print(report := approve(node, keys, change))
+    name = change if isinstance(change, str) else change.name
+    if report.record is not None and report.record.last_change == name:
+        click.echo("the change has taken effect")
 
 
 @command.command(epilog="Example: comitia record withdraw 5f0c...e1 --keys keys")
