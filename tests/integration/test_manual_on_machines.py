@@ -18,6 +18,7 @@ import time
 from pathlib import Path
 
 import pytest
+from network_namespaces import NO_NAMESPACES, Network
 from processes import ENVIRONMENT, ROOT, wait
 from timeouts import steady_variables
 
@@ -44,12 +45,12 @@ def line(start: str) -> str:
 
 
 class Machines:
-    """Four machines on a switch, which has a namespace too: this machine's network is untouched."""
+    """Four machines, on which a test types commands and runs nodes."""
 
     def __init__(self, folder: Path, cleanup: contextlib.ExitStack) -> None:
         self.folder, self._cleanup = folder, cleanup
         self.nodes: dict[int, subprocess.Popen] = {}
-        self._holders = {id: self._new_namespace() for id in range(5)}
+        self._network = Network(4, cleanup)
         comitia = folder / "bin" / "comitia"
         comitia.parent.mkdir()
         comitia.write_text(f'#!/bin/sh\nexec {sys.executable} -m comitia "$@"\n')
@@ -57,21 +58,9 @@ class Machines:
         path = f"{comitia.parent}:{os.environ['PATH']}"
         self._environment = ENVIRONMENT | steady_variables() | {"PATH": path}
         self.exports = ""
-        self.type(0, "ip link add name switch up type bridge")
-        for id in range(1, 5):
-            cable = f"type veth peer name eth0 netns {self._holders[id]}"
-            self.type(0, f"ip link add name port{id} up master switch {cable}")
-            self.type(id, f"ip address add 10.0.0.{id}/24 dev eth0")
-            self.type(id, "ip link set lo up; ip link set eth0 up")
-
-    def _new_namespace(self) -> int:
-        words = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
-        holder = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        self._cleanup.enter_context(holder).stdout.readline()
-        return holder.pid
 
     def _shell(self, machine: int, text: str) -> list[str]:
-        return ["nsenter", "--net", f"--target={self._holders[machine]}", "bash", "-ec", text]
+        return [*self._network.enter(machine), "bash", "-ec", text]
 
     def type(self, machine: int, text: str, code: int | None = 0) -> str:
         """Return what `text` prints on `machine`; say yes when asked."""
@@ -126,13 +115,8 @@ class Machines:
 
 @pytest.fixture
 def machines(tmp_path):
-    programs = "unshare", "nsenter", "ip", "redis-cli", "openssl"
-    probe = "ip link add name a0 type veth peer name b0 && ip link add name c0 type bridge"
-    if (
-        not all(map(shutil.which, programs))
-        or subprocess.run(["unshare", "--net", "sh", "-c", probe]).returncode
-    ):
-        pytest.skip("no processes can be set apart here, each with a network; or no redis-cli")
+    if not all(map(shutil.which, ("redis-cli", "openssl"))):
+        pytest.skip(f"{NO_NAMESPACES}; or no redis-cli")
     with contextlib.ExitStack() as cleanup:
         made = Machines(tmp_path, cleanup)
         made.type(1, block("comitia tls init certs n1="))

@@ -22,7 +22,7 @@ from comitia.bft.record_report import Decision
 from comitia.cli import main
 from comitia.clients.admin import call
 from comitia.node.admin.owner_consent import SignedDecision
-from comitia.node.tls.keyring import Keyring, certificates_in
+from comitia.node.tls.keyring import Keyring, KeysError, certificates_in
 from comitia.ops.byzantine.record import approve, participants_in
 from comitia.ops.errors import OperationError
 from comitia.protocols.pbft.record import Change
@@ -65,6 +65,7 @@ class Organisations:
     def start(self, n, members=FOUNDERS):
         listed = ", ".join(f'{id} = "{self.peer[id]}"' for id in members)
         values = {
+            "$cluster": "ledger",
             "$members": f"{{ {listed} }}",
             "$PWD/$org": str(self.directory / str(n)),
             "127.0.0.1:$((7100 + n))": self.peer[n],
@@ -162,13 +163,16 @@ def test_owners_revoke_a_key_and_replace_an_organisation(organisations):
         signed = SignedDecision.of(decision, challenge, Keyring(orgs.keys(owner), owner))
         assert call("POST", at, "/record", msgspec.to_builtins(signed))[0] == code
     assert is_served(thief.accounts)
-    orgs.record("approve", 3, name[1])
+    assert "has taken effect" in orgs.record("approve", 3, name[1])
     wait(
         lambda: all(-4 not in certificates_in(orgs.keys(n) / "members.pem") for n in FOUNDERS), "c4"
     )
     assert not is_served(thief.accounts, 0.5) and not is_served(
         lambda: thief.transfer("c1", 1), 0.5
     )
+    with pytest.raises(KeysError, match="the key is revoked"):
+        Keyring(orgs.keys(4), "c4")
+    assert "restart the replica" in orgs.record("approve", 1, "--code", "installed", code=1)
     assert "never returns" in orgs.record("approve", 1, "--add", orgs.directory / "4.pem", code=1)
 
     newcomer = orgs.make_keys(5)

@@ -1,0 +1,58 @@
+"""Network namespaces that stand for machines, and leave this machine's network untouched."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import subprocess
+
+import pytest
+
+NO_NAMESPACES = "no processes can be set apart here, each with a network"
+_SWITCH = 0
+
+
+class Network:
+    """Machines 1 to `size` on a switch; machine N has the address 10.0.0.N.
+
+    Skips the test if this process may not create namespaces.
+    """
+
+    def __init__(self, size: int, cleanup: contextlib.ExitStack) -> None:
+        probe = "ip link add name a0 type veth peer name b0 && ip link add name c0 type bridge"
+        if (
+            not all(map(shutil.which, ("unshare", "nsenter", "ip")))
+            or subprocess.run(["unshare", "--net", "sh", "-c", probe]).returncode
+        ):
+            pytest.skip(NO_NAMESPACES)
+        self._machines = range(1, size + 1)
+        self._holders = {id: _hold_namespace(cleanup) for id in (_SWITCH, *self._machines)}
+        self._run(_SWITCH, "ip link add name switch up type bridge")
+        for id in self._machines:
+            cable = f"type veth peer name eth0 netns {self._holders[id]}"
+            self._run(_SWITCH, f"ip link add name port{id} up master switch {cable}")
+            self._run(id, f"ip address add 10.0.0.{id}/24 dev eth0")
+            self._run(id, "ip link set lo up; ip link set eth0 up")
+
+    def enter(self, machine: int) -> list[str]:
+        """Return the words that make the command after them run on `machine`."""
+        return ["nsenter", "--net", f"--target={self._holders[machine]}"]
+
+    def open_only(self, ports: range) -> None:
+        """Let the machines send each other nothing but TCP to and from `ports`."""
+        rule, span = "ip rule add to 10.0.0.0/24", f"{ports[0]}-{ports[-1]}"
+        for id in self._machines:
+            for end in ("sport", "dport"):
+                self._run(id, f"{rule} priority 1 ipproto tcp {end} {span} lookup main")
+            self._run(id, f"{rule} priority 2 prohibit")
+
+    def _run(self, machine: int, text: str) -> None:
+        subprocess.run([*self.enter(machine), "sh", "-ec", text], check=True)
+
+
+def _hold_namespace(cleanup: contextlib.ExitStack) -> int:
+    """Return the id of a process that keeps a new namespace alive."""
+    words = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
+    holder = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    cleanup.enter_context(holder).stdout.readline()
+    return holder.pid
