@@ -1,5 +1,6 @@
 """Replicas move their object to new code at one slot, whatever they have installed meanwhile."""
 
+import decimal
 import importlib
 import os
 import subprocess
@@ -14,7 +15,7 @@ from comitia.bft.objects.client import ClientCodec, interpret
 from comitia.bft.objects.code import CodeDirectory, CodeStore
 from comitia.bft.objects.honest_differences import HonestDifferences
 from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine, vote_for
-from comitia.bft.objects.program import program_of
+from comitia.bft.objects.program import _imports, program_of
 from comitia.node.application_interface import UnsavableState
 
 pytestmark = pytest.mark.heavy
@@ -63,18 +64,22 @@ def install(tmp_path, monkeypatch):
     """Return a function that writes the program over its earlier version, and imports it."""
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path])
+    finders = [*sys.meta_path]
+    monkeypatch.setattr(sys, "meta_path", [*finders])
 
     def forget():
-        for name in ("switched_app", "switched_texts"):
-            sys.modules.pop(name, None)
+        for name in [each for each in sys.modules if each.startswith("switched_")]:
+            del sys.modules[name]
+        decimal.setcontext(decimal.Context())
 
-    def install(source, greeting="helo"):
-        (tmp_path / "switched_app.py").write_text(source)
-        (tmp_path / "switched_texts.py").write_text(f"GREETING = {greeting!r}")
+    def install(source, greeting="helo", package="", helper=""):
+        (directory := tmp_path / package).mkdir(exist_ok=True)
+        (directory / "switched_app.py").write_text(source)
+        (directory / "switched_texts.py").write_text(f"GREETING = {greeting!r}\n{helper}")
         forget()
+        sys.meta_path[:] = finders
         importlib.invalidate_caches()
-        app = importlib.import_module("switched_app")
+        app = importlib.import_module(f"{package}.switched_app".lstrip("."))
         app.digest, app.codec = program_of(app.App).digest, ClientCodec(app.App)
         return app
 
@@ -119,7 +124,7 @@ def test_a_replica_runs_its_copy_of_the_old_code_until_all_have_the_new(install,
     kept, old = CodeDirectory(tmp_path), install(FIRST)
     before = founded(old, kept)
     new = install(SECOND, "hello")
-    importlib.import_module("comitia.bft.objects.program")._imports.clear()  # a new process
+    _imports.clear()  # a new process
     machine = restarted(before, new, kept)
     vote(machine, new, (1, 2, 3))
     assert call(machine, old, "place", old.Order("a")) == "helo [Order(item='a')]"
@@ -133,6 +138,55 @@ def test_a_replica_runs_its_copy_of_the_old_code_until_all_have_the_new(install,
         "Order(item='c', remark='none')]"
     )
     assert restarted(machine, new).digest() == machine.digest()
+
+
+SMALL = """
+import decimal
+import comitia
+{}
+
+class App:
+    @comitia.command
+    def run(self) -> object:
+        {}
+"""
+
+
+@pytest.mark.parametrize("has_init", [True, False])
+def test_each_version_of_a_package_has_its_own_modules(install, tmp_path, has_init):
+    (tmp_path / "switched_package").mkdir()
+    if has_init:
+        (tmp_path / "switched_package" / "__init__.py").touch()
+    source = SMALL.format("from . import switched_texts", "return switched_texts.GREETING")
+    kept, old = {}, install(source, "helo", "switched_package")
+    before = founded(old, kept)
+    _imports.clear()
+    machine = restarted(before, new := install(source, "hello", "switched_package"), kept)
+    assert call(machine, old, "run") == "helo"
+    vote(machine, new)
+    assert call(machine, old, "run") == "hello"
+
+
+def test_a_copy_knows_the_same_classes_as_the_installed_code(install):
+    source = SMALL.format("import switched_package", "from .switched_texts import Late")
+    kept, old = {}, install(source, "helo", "switched_package", "class Late: ...")
+    founded(old, kept)  # as the command line does, to check the class
+    before = founded(old, kept)
+    _imports.clear()
+    machine = restarted(before, install(FIRST), kept)
+    assert machine.code.classes.all.keys() == before.code.classes.all.keys()
+
+
+def test_the_precision_of_new_code_takes_effect_at_the_switch(install):
+    third = "return str(decimal.Decimal(1) / 3)"
+    kept, old = {}, install(SMALL.format("", third))
+    before = founded(old, kept)
+    _imports.clear()
+    new = install(SMALL.format("decimal.getcontext().prec = 2", third))
+    machine = restarted(before, new, kept)
+    assert call(machine, old, "run") == "0." + "3" * 28
+    vote(machine, new)
+    assert call(machine, old, "run") == "0.33"
 
 
 def test_the_digest_covers_helpers_and_not_line_ends(install):
@@ -262,15 +316,19 @@ def test_a_replica_that_ran_out_of_stack_is_not_compared_until_it_is_certified(i
     machine = founded(app)
     differences = HonestDifferences(machine)
 
-    def format_with(snapshot, signers):
-        return differences.format(SimpleNamespace(snapshot=snapshot, proof=signers, quorum=3))
+    def format_with(snapshot, signers, id=1):
+        node = SimpleNamespace(id=id, snapshot=snapshot, proof=signers, quorum=3)
+        return differences.format(node)
 
     usual = format_with(0, ())
     with pytest.raises(RecursionError):
         call(machine, app, "misuse", "recursion")
     assert format_with(0, ()) != usual
-    differences.on_doubt(7, machine.code.format)
+    assert format_with(0, ()) != format_with(0, (), id=2)  # which may have failed elsewhere
+    differences.on_doubt(7)
     assert usual not in (format_with(6, MEMBERS), format_with(7, (1, 2)))
+    differences = HonestDifferences(machine)  # a restart, from a snapshot that a liar has signed
+    assert format_with(7, (1, 2)) != usual
     assert format_with(7, (1, 2, 3)) == usual
 
 
@@ -282,6 +340,12 @@ def test_code_that_cannot_be_imported_twice_runs_as_under_released_versions(inst
     for id in (1, 2):
         machine.count_vote(id, 1, machine.initial, MEMBERS)
     assert call(machine, app, "place", app.Order("a")) == "helo [Order(item='a')]"
+
+
+def test_a_precision_that_only_the_first_import_sets_is_an_obstacle(install, monkeypatch):
+    monkeypatch.setattr(sys, "precisions", [28, 2], raising=False)
+    app = install(SMALL.format("import sys; decimal.getcontext().prec = sys.precisions.pop()", "1"))
+    assert "context of `decimal`" in replica(app).store.obstacle
 
 
 PROBE = """

@@ -54,11 +54,11 @@ class Code:
         check_class(self.kind)
         version = getattr(self.kind, "version", 1)
         self.version = version if type(version) is int else 1
-        self.classes = KnownClasses(self.kind)
-        self.serializer = StateSerializer(self.kind, self.classes.all)
-        self.released_serializer = ReleasedStateSerializer(self.kind, self.classes.all)
         self.format = _format_of(program, self.kind, self.version)
         """Replicas compare their results only if this is equal."""
+        self.classes = KnownClasses(self.kind)  # after the format, which imports what methods do
+        self.serializer = StateSerializer(self.kind, self.classes.all)
+        self.released_serializer = ReleasedStateSerializer(self.kind, self.classes.all)
 
     def construct(self) -> Any:
         """Return a new object."""
@@ -114,7 +114,8 @@ def _format_of(program: Program, kind: type, version: int) -> str:
     behaviour = [dependencies(kind, body, version).digest for body in bodies]
     modules = (getattr(sys.modules.get(name), "__dict__", {}) for name in program.source.libraries)
     libraries = [str(module.get("__version__", "")) for module in modules]
-    parts = program.digest, behaviour, [*filter(None, libraries)], PYTHON, environment.describe()
+    settings = PYTHON, environment.describe(), program.precision
+    parts = program.digest, behaviour, [*filter(None, libraries)], settings
     return digest(msgspec.msgpack.encode(parts)).hex()[:8]
 
 
@@ -159,7 +160,9 @@ class CodeStore:
         obstacle = "" if self.installed.digest else "the class has no source file"
         if not obstacle and seams.simulator is None:
             try:
-                Program(self.installed.program.source)
+                first = self.installed.program
+                if Program(first.source).precision != first.precision:
+                    obstacle = "a library changes the context of `decimal`: set it in your module"
             except Exception as error:  # noqa: BLE001 - the program's modules may raise anything
                 obstacle = f"a second import raises {type(error).__name__}: {error}"
         if obstacle:

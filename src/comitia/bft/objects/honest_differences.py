@@ -1,9 +1,9 @@
 """Keeps the differences between correct replicas from becoming evidence, and ends them.
 
 A replica signs its results together with a *format*, and is compared only with replicas of the same
-one.  The format names its code and its environment.  It also names any recent event at which
-correct replicas may differ, such as a lack of memory, until a quorum has signed a later snapshot
-of this replica.  If f + 1 others sign another one instead, this replica fetches theirs.
+one.  The format names its code and its environment.  After an event at which correct replicas may
+differ, such as a lack of memory, a replica has a format of its own, until a quorum has signed a
+later snapshot of it.  If f + 1 others sign another one instead, it fetches theirs.
 
 A liar gains nothing by signing another format, because it could as well leave its lies unsigned.
 """
@@ -29,25 +29,26 @@ class HonestDifferences:
 
     def __init__(self, machine: BftObjectMachine) -> None:
         self._machine = machine
-        self._earlier_format = ""
-        self._doubt_slot: Slot = 0
+        self._doubt_slot: Slot | None = 0
+        """This replica may differ until a quorum has signed its state at this slot or a later one.
+
+        It begins at 0, because the snapshot with which a replica starts may follow such an event.
+        """
         self._next_poll_ms = self._idle_until_ms = 0
 
     def format(self, replica: PbftReplica) -> str:
         """Return what this replica's results depend on, besides the log and Comitia's build."""
-        machine = self._machine
         # A quorum, since a liar would gladly certify a wrong state, and so expose this replica.
-        if replica.snapshot >= self._doubt_slot and len(replica.proof) >= replica.quorum:
-            self._doubt_slot = 0
-        if self._doubt_slot:
-            return f" {machine.code.format} after {self._earlier_format}"
+        is_certified = not replica.snapshot or len(replica.proof) >= replica.quorum
+        if self._doubt_slot is not None and replica.snapshot >= self._doubt_slot and is_certified:
+            self._doubt_slot = None
         # A reply is signed before `on_doubt` hears of its slot.
-        return f" {machine.code.format}" + " after this request" * machine.may_differ
+        if self._doubt_slot is not None or self._machine.may_differ:
+            return f" only n{replica.id}"  # the others may have failed at other places
+        return f" {self._machine.code.format}"
 
-    def on_doubt(self, slot: Slot, earlier_format: str) -> None:
-        """Note that replicas may differ after `slot`; until then the code had `earlier_format`."""
-        if not self._doubt_slot:
-            self._earlier_format = earlier_format
+    def on_doubt(self, slot: Slot) -> None:
+        """Note that replicas may differ after `slot`."""
         self._machine.may_differ, self._doubt_slot = False, slot
 
     def expect_switch(self) -> None:

@@ -8,6 +8,7 @@ Libraries exist once in the process, and are not copied.
 from __future__ import annotations
 
 import ast
+import decimal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
@@ -24,6 +25,8 @@ import msgspec
 
 from comitia.bft.objects.environment import environment
 from comitia.embedded.code_dependencies import is_library_file
+
+_DEFAULT_DECIMALS = decimal.Context()
 
 
 class ModuleSource(msgspec.Struct, frozen=True):
@@ -68,16 +71,21 @@ class Program(MetaPathFinder, Loader):
         self._modules: dict[str, ModuleType] = {}
         self._is_importing = make is None
         if make is None:
+            self._decimals = _DEFAULT_DECIMALS.copy()
             self.activate()
             make = import_target(source.target)
             self._is_importing = False
         else:
             self._modules = {at: sys.modules[at] for at in source.modules if at in sys.modules}
         self.make: Callable[[], Any] = make
+        self._decimals = decimal.getcontext()
+        self.precision = self._decimals.prec, self._decimals.rounding
+        """The settings of `decimal` after the import, which a module may have changed."""
 
     def activate(self) -> None:
-        """Let imports and annotations find this program's modules, in its time zone and locale."""
+        """Let imports and annotations find this program's modules, and apply its settings."""
         environment.use(self.is_common)
+        decimal.setcontext(self._decimals)
         if Program._active is self:
             return
         Program._active = self
@@ -132,6 +140,7 @@ def imported(source: Source, common: bool) -> Program:
 def _collect(home: str, modules: dict[str, ModuleSource], libraries: set[str]) -> None:
     """Follow the import statements from the module `home`, also those in functions."""
     pending, seen = [home], set[str]()
+    namespaces: dict[str, str] = {}
     while pending:
         name = pending.pop()
         package, parent = name.partition(".")[0], name.rpartition(".")[0]
@@ -141,14 +150,21 @@ def _collect(home: str, modules: dict[str, ModuleSource], libraries: set[str]) -
         seen.add(name)
         pending.append(parent)
         spec = _find(name)
-        if spec is None or spec.origin is None:
+        if spec is None:
             continue
-        if package != home.partition(".")[0] and is_library_file(spec.origin):
+        if spec.origin is None:
+            namespaces[name] = next(iter(spec.submodule_search_locations or ()), "")
+        elif package != home.partition(".")[0] and is_library_file(spec.origin):
             libraries.add(package)
         elif spec.origin.endswith(".py") and (read := getattr(spec.loader, "get_data", None)):
             text = decode_source(read(spec.origin))
             modules[name] = ModuleSource(spec.origin, text)
             pending += _imported_names(text, spec.parent or "")
+    # A package without `__init__.py` has its modules as attributes, so each import needs its own.
+    for name, directory in namespaces.items():
+        is_own = name.partition(".")[0] not in libraries
+        if is_own and any(each.startswith(f"{name}.") for each in modules):
+            modules[name] = ModuleSource(str(PurePath(directory, "__init__.py")), "")
 
 
 def _find(name: str) -> ModuleSpec | None:

@@ -246,7 +246,6 @@ class ObjectService(ReplicaService):
             if named and self._store.has(named) and not (vote and vote.replica == self.member):
                 self._differences.expect_switch()
             return
-        earlier_format = machine.code.format
         super().apply(slot, value)
         if vote is not None or (change is not None and change.code):
             self._multiplexer.used.add(APPLICATION)
@@ -256,4 +255,4 @@ class ObjectService(ReplicaService):
             elif change is not None:
                 machine.switch(change.code)
         if machine.may_differ:
-            self._differences.on_doubt(slot, earlier_format)
+            self._differences.on_doubt(slot)
