@@ -303,6 +303,13 @@ def test_a_released_cluster_keeps_its_header_until_all_replicas_can_switch(insta
     assert call(replaying, old, "place", old.Order("a")) == "helo [Order(item='a')]"
 
 
+def test_a_restart_keeps_the_bytes_of_a_subclass_of_set(install):
+    app = install(SMALL.format("class Tags(set): ...", "self.tags = Tags(range(64, 0, -8))"))
+    machine = founded(app)
+    call(machine, app, "run")
+    assert restarted(machine, app).digest() == machine.digest()
+
+
 def test_a_stored_constant_is_named(install):
     app = install(FIRST)
     machine = founded(app)

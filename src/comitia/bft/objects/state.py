@@ -30,7 +30,7 @@ _SETS = {"SortedSet": SortedSet, "SortedFrozenset": SortedFrozenset}
 class StateSerializer(Serializer):
     """The serializer of `comitia.open`, made canonical and confined to known classes."""
 
-    for_signing = True
+    for_signing = sorts_all_sets = True
 
     def __init__(self, root: type, classes: Mapping[str, type]) -> None:
         super().__init__(root)
@@ -96,6 +96,8 @@ class ReleasedStateSerializer(StateSerializer):
 
     An audit undoes a call after which the object cannot be saved, and all replicas must agree.
     """
+
+    sorts_all_sets = False
 
     def __init__(self, root: type, classes: Mapping[str, type]) -> None:
         super().__init__(root, classes)

@@ -255,8 +255,8 @@ class Encoder:
         names: tuple[str, ...] = ()
         if way == NAMED:
             arguments = self._kept(value, arguments)
-        elif way != CONVERTED and is_unordered(kind) and set(map(type, value)) != {int}:
-            arguments = [self._ordered(value)]  # integers have the same order in all processes
+        elif way != CONVERTED and is_unordered(kind) and self._must_sort(value):
+            arguments = [self._ordered(value)]
         if way not in (NAMED, CONVERTED) and is_row(kind) and len(arguments) == len(fields(kind)):
             names, arguments = self._row(value, arguments)
         elif state is not None and isinstance(state, list | tuple) and lists_fields(kind):
@@ -276,6 +276,10 @@ class Encoder:
         children = self._before_names(parts, names, node) if names else iter(parts)
         self._pending.append((children, node, self._level))
         return node
+
+    def _must_sort(self, elements: Collection[Any]) -> bool:
+        """The order of integers depends on the history of their set, but on no hash seed."""
+        return self._classes.sorts_all_sets or set(map(type, elements)) != {int}
 
     def _before_names(
         self, parts: list[Any], names: tuple[str, ...], node: list[Any]

@@ -52,6 +52,8 @@ class Serializer:
 
     for_signing = False
     """Whether to write by value, equal frozen records once, and every NaN alike."""
+    sorts_all_sets = False
+    """Whether to sort integers in a subclass of `set` too, unlike released versions."""
 
     def __init__(self, root: type) -> None:
         """Create a serializer for the state, arguments and results of the replicated class `root`.
