@@ -9,7 +9,7 @@ from hand_world import HandWorld
 
 from comitia.kernel import replace
 from comitia.protocols.pbft import PROTOCOL, lie, make
-from comitia.protocols.pbft.messages import ClientRequest, Status
+from comitia.protocols.pbft.messages import ClientRequest, PrePrepare, Proposal, Status, digest
 
 pytestmark = pytest.mark.heavy
 
@@ -118,6 +118,26 @@ def test_backups_report_a_slow_primary_until_it_is_replaced():
     world.transfer(3, 2, to=2)
     world.elapse(lambda: world.nodes[3].leader == 2)
     assert PROTOCOL.view(world.nodes[3]).leader_delay_ms == 0
+
+
+def test_a_primary_cannot_hide_its_delay_in_a_gap_before_the_request():
+    world = World()
+    primary = world.nodes[1]
+    world.crash(1)
+
+    def propose(sequence, *batch):
+        proposal = Proposal(primary.signed(PrePrepare(0, sequence, digest(batch), 1)), batch)
+        world.deliver(*((1, to, proposal) for to in world.nodes))
+
+    for number in range(1, 6):
+        request = world.nodes[4].signed(ClientRequest(4, number, b"x"))
+        world.deliver((4, 2, request), (4, 3, request))
+        propose(2 * number, request)
+        world.tick(4)
+        propose(2 * number - 1)
+        world.tick(2)
+    assert len(world.values(2)) == 5
+    assert PROTOCOL.view(world.nodes[2]).leader_delay_ms >= 300
 
 
 def test_a_client_that_leaves_the_primary_out_does_not_make_it_seem_slow():

@@ -16,6 +16,7 @@ A wish is valid only in the view in which it was made, so it deposes no later pr
 
 from __future__ import annotations
 
+from itertools import count, takewhile
 from statistics import median_low
 
 from comitia.kernel import Map, NodeId, Out, Transfer
@@ -38,8 +39,9 @@ class SlowPrimary(Section):
     def measure_primary(self, stuck: bool) -> None:
         if self.leader in (None, self.id) or self.awaits_repair:
             return
-        executed = self.executed.sequence
-        in_flight = [each for sequence, each in self.accepted.items() if sequence > executed]
+        # A batch after a gap is not ordered yet: the primary could delay the one before it.
+        gapless = takewhile(self.accepted.__contains__, count(self.executed.sequence + 1))
+        in_flight = [self.accepted[sequence] for sequence in gapless]
         if len(in_flight) < self.options.parallel:  # otherwise the primary waits for the backups
             ordered = {(r.client, r.timestamp) for each in in_flight for r in each.batch}
             self.unordered_ticks = Map(
