@@ -282,6 +282,26 @@ def test_without_a_record_a_key_that_no_quorum_has_causes_no_view_change(holders
     assert cluster.executed(1) == [b"x"]
 
 
+@pytest.mark.slow
+@pytest.mark.variants_in_ci("primary")
+@pytest.mark.parametrize("lacking", [1, 3], ids=["primary", "backup"])
+def test_without_a_record_a_stopped_replica_makes_no_quorum_for_a_key(lacking):
+    """As in a rolling restart that removes a key."""
+    cluster = Consortium(adopted=False)
+    for id in cluster.nodes.keys() - {lacking}:
+        cluster.ask(id, Clients(((-1, KEYS[-1]),)))
+    cluster.wait(100)
+    cluster.crash(4)
+    cluster.wait(700)
+    cluster.send(request := cluster.request(-1, b"x"))
+    cluster.wait(700)
+    assert {(node.view, len(node.waiting)) for node in cluster.nodes.values()} == {(0, 0)}
+    cluster.ask(lacking, Clients(((-1, KEYS[-1]),)))
+    cluster.wait(100)
+    cluster.send(request)
+    assert cluster.executed(1) == [b"x"]
+
+
 def test_a_quorum_dismisses_earlier_false_results_and_no_later_ones():
     world = Consortium(audit_ms=60_000)
     world.promises = [each for each in world.promises if "Framed" not in type(each).__name__]

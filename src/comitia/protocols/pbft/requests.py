@@ -128,12 +128,17 @@ class Requests(Section):
                 self.wait_for(message)
 
     def may_commit(self, client: NodeId) -> bool:
-        """May a quorum have the key of `client`?  Denying that takes more than f replicas."""
+        """May a quorum have the key of `client`?  Denying that takes more than f replicas.
+
+        If any replica lacks the key, the silent ones cannot stand in for it.
+        """
         if client > 0 or self.record is not None or not (key := self.keys.public_of(client)):
             return True
         own, reports = fingerprint(client, key), self.client_key_reports
-        lacking = sum(own not in reports.get(id, own) for id in self.others)
-        return len(self.members) - lacking >= self.quorum
+        lacking = {id for id in self.others if own not in reports.get(id, own)}
+        if lacking:
+            lacking.update(id for id in self.others if self.silent_ticks(id) > RECENT_TICKS)
+        return len(self.members) - len(lacking) >= self.quorum
 
     def record_client_keys(self, src: NodeId, message: Status) -> None:
         report = message.client_keys
@@ -142,6 +147,9 @@ class Requests(Section):
         if report == self.client_key_reports.get(src):
             return
         self.client_key_reports = self.client_key_reports.set(src, report)
+        self.drop_unverifiable_requests()
+
+    def drop_unverifiable_requests(self) -> None:
         for key in [key for key in self.waiting if not self.may_commit(key[0])]:
             self.waiting = self.waiting.delete(key)
         self.queue = tuple(request for request in self.queue if self.may_commit(request.client))

@@ -65,6 +65,7 @@ class CatchingUp(Section):
         self.send_succession(out)
         if self.id not in self.members:
             return
+        self.drop_unverifiable_requests()
         self.resend_requests(out)
         self.probe_silent_primary()
         self.measure_primary(stuck)

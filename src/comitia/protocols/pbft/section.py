@@ -47,6 +47,10 @@ class Section(Proofs, ABC):
         """Record which client keys `src` has, and drop the requests that no quorum would accept."""
 
     @abstractmethod
+    def drop_unverifiable_requests(self) -> None:
+        """Neither await nor order the requests whose key no running quorum has."""
+
+    @abstractmethod
     def advance_lifetime(self, lives: int = 1) -> None:
         """Increase this replica's restart counter by `lives`.  The timestamps of its requests are
         based on that counter, so new ones then exceed all earlier ones.
