@@ -40,6 +40,9 @@ RESET = "self.reset_election_timer(out)"
 STABLE = '("current_term", "voted_for", "log")'
 OWN_TERM = " and self.term_of(index) == self.current_term"
 FOLLOW = 'self.role, self.leader = "follower", leader'
+LEAD = 'self.role, self.leader = "leader", self.id'
+FREE_VOTE = "self.voted_for = None"
+ON_START = "def on_start(self, out):"
 CONFLICT = "if index > len(self.log) or self.term_of(index) != entry.term:"
 NEWER_TERM = "if message.term > self.current_term"
 READ = "self.reads = self.reads.set(len(self.log) + 1, request)"
@@ -74,6 +77,7 @@ RAFT = {
     "votes twice": raft("votes", " and is_free", ""),
     "step down clears the vote": raft("votes", FOLLOW, f"{FOLLOW}; self.voted_for = None"),
     "own vote is not noted": raft("votes", '"candidate", None, self.id', '"candidate", None, None'),
+    "victory frees the own vote": raft("votes", LEAD, f"{LEAD}; {FREE_VOTE}"),
     "refusals count": raft("votes", " and reply.granted", ""),
     "duplicate votes count": raft(
         "votes", "self.votes |= {src}", "self.votes |= {(src, len(self.votes))}"
@@ -121,6 +125,9 @@ RAFT = {
     "refusal resets the timer": raft("restriction", "if granted:", f"{RESET}\n        if granted:"),
     "term is volatile": raft("persistence", STABLE, '("voted_for", "log")'),
     "vote is volatile": raft("persistence", STABLE, '("current_term", "log")'),
+    "restart frees the own vote": raft(
+        "persistence", ON_START, f"{ON_START}\n        if self.voted_for == self.id: {FREE_VOTE}"
+    ),
     "log is volatile": raft("persistence", STABLE, '("current_term", "voted_for")'),
     "applied is stable": raft(
         "persistence", STABLE, f'(*{STABLE}, "last_applied")\n    last_applied: int'
@@ -190,6 +197,11 @@ PAXOS = {
     ),
     "first value stays": paxos(
         "chosen-stays", "accepted_value = value", "accepted_value = self.accepted_value or value"
+    ),
+    "same value keeps its number": paxos(
+        "chosen-stays",
+        "self.promised = self.accepted_n = n",
+        "self.promised = n\n                if value != self.accepted_value: self.accepted_n = n",
     ),
     "promise is broken": paxos("promises", "value) if n >= self.promised", "value)"),
     "promise falls": paxos("promises", "Prepare(n) if n > self.promised", "Prepare(n)"),

@@ -61,7 +61,15 @@ def test_no_style_of_raft_is_accused(tmp_path, style):
 MISTAKES = {("raft", title): each for title, each in RAFT.items()} | {
     ("paxos", title): each for title, each in PAXOS.items()
 }
-IN_CI = ("figure 8", "stale replies count", "always truncates", "local read", "promise is broken")
+IN_CI = (
+    "figure 8",
+    "stale replies count",
+    "always truncates",
+    "restart frees the own vote",
+    "local read",
+    "promise is broken",
+    "same value keeps its number",
+)
 
 
 @pytest.mark.parametrize(

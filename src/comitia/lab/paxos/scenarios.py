@@ -76,6 +76,13 @@ def acceptor_accepts_again(run: PaxosDirector) -> None:
     run.choose(c, a)
 
 
+def value_is_accepted_again(run: PaxosDirector) -> None:
+    a, b, c = run.ids
+    run.reach(run.prepare(a, c) and run.prepare(b, c))
+    run.choose(c, a)
+    run.choose(b, a)
+
+
 def three_values_are_reported(run: PaxosDirector) -> None:
     a, b, c, d, e = run.ids
     run.reach(run.prepare(a, d, e) and run.prepare(b, d, e))

@@ -68,6 +68,7 @@ STAGES = {
         _trial(scenarios.second_proposer),
         _trial(scenarios.highest_number_wins, seeds=60),
         _trial(scenarios.acceptor_accepts_again),
+        _trial(scenarios.value_is_accepted_again, seeds=12),
         _trial(scenarios.three_values_are_reported, (5,), 40),
         _trial(scenarios.minority_promises, (3, 5), 6),
     ),

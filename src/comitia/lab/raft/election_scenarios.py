@@ -131,6 +131,26 @@ def candidates_ask_each_other(run: RaftDirector) -> None:
     run.arrive(late, a)
 
 
+def winner_is_asked(run: RaftDirector) -> None:
+    ask_the_winner(run, restart=False)
+
+
+def ask_the_winner(run: RaftDirector, restart: bool) -> None:
+    """Deliver a rival's request to the winner of the same term, whose own vote is spent."""
+    a, b, c = run.ids
+    of_a, of_c = run.stand(a, b), run.stand(c, b)
+    run.exchange(of_a, b)
+    run.take()
+    run.reach(run.leads(a) and run.term(a) == run.term(c))
+    if restart:
+        run.restart(a)
+    run.connect(clocks=[a])
+    # It may step down without a quorum, or refuse every vote for a while after its start.
+    for _ in range(2 * MAX_TIMEOUT_MS // MAX_HEARTBEAT_MS):
+        run.exchange(of_c, a)
+        run.wait(MAX_HEARTBEAT_MS)
+
+
 def vote_arrives_twice(run: RaftDirector) -> None:
     a, b, *rest = run.ids
     requests = run.stand(a, b, *rest)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from comitia.kernel import NodeId, Propose
 from comitia.lab.director import Packet
 from comitia.lab.raft.director import MAX_HEARTBEAT_MS, MAX_TIMEOUT_MS, RaftDirector
-from comitia.lab.raft.election_scenarios import BRIEFLY_MS
+from comitia.lab.raft.election_scenarios import BRIEFLY_MS, ask_the_winner
 
 
 def values_in_order(run: RaftDirector) -> None:
@@ -179,6 +179,10 @@ def voter_restarts(run: RaftDirector) -> None:
     run.exchange(of_a, b)
     run.restart(b)
     run.exchange(of_c, b)
+
+
+def winner_restarts(run: RaftDirector) -> None:
+    ask_the_winner(run, restart=True)
 
 
 def everyone_restarts(run: RaftDirector) -> None:

@@ -70,6 +70,7 @@ STAGES = {
     "votes": (
         _early(elections.two_candidates_ask),
         _early(elections.candidates_ask_each_other),
+        _early(elections.winner_is_asked, seeds=3),
         _early(elections.vote_arrives_twice, (5,)),
         _early(elections.votes_arrive_late, (5,)),
         _early(elections.vote_is_lost),
@@ -102,6 +103,7 @@ STAGES = {
     ),
     "persistence": (
         _early(logs.voter_restarts),
+        _early(logs.winner_restarts, seeds=3),
         _early(logs.follower_restarts),
         _early(logs.everyone_restarts),
         _early(logs.nodes_restart_in_turn, (3, 5), 3),
