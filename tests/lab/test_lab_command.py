@@ -10,12 +10,10 @@ from lab_mistakes import RAFT, edited
 
 from comitia.cli import main
 from comitia.cli.commands.study import explore
-from comitia.lab import NAMES, load_lab, watchdog
+from comitia.lab import NAMES, watchdog
+from comitia.lab.director import Director
 from comitia.lab.raft.director import RaftDirector
-from comitia.lab.report import Reporter
-from comitia.lab.runner import load_solution, run_stages
-from comitia.lab.scenario_trial import scenario_trial
-from comitia.lab.stage import Stage
+from comitia.lab.scenario_trial import MAX_PRINTED
 
 pytestmark = pytest.mark.heavy
 
@@ -109,19 +107,38 @@ def test_a_slip_gets_a_message_and_leaves_the_json_intact(monkeypatch, old, new,
     assert expected in result.output
 
 
-def test_a_scenario_that_misses_its_situation_is_reported():
-    def figure_8(run):
-        run.reach(False)
+def test_an_endless_loop_is_reported_at_the_loop_and_with_its_step(monkeypatch):
+    monkeypatch.setattr(watchdog, "CALL_LIMIT_S", 0.1)
+    loop = "while self.is_majority(9): print('again')"
+    source = edited("plain_raft", TERM, loop, "return count >", "return sum(range(9999)) >")
+    line = source[: source.index(loop)].count("\n") + 1
+    failure = json.loads(check(source, "-o", "json").output)["stages"][0]["failure"]
+    assert failure["detail"].startswith("Server.start_election raised EndlessLoop")
+    assert failure["detail"].endswith(f"line {line})")
+    assert "timer 'election' fires" in failure["run"][-1 - MAX_PRINTED]
 
-    raft, path = load_lab("raft"), Path("my_raft.py")
-    path.write_text(edited("plain_raft"))
-    stage = Stage("figure-8", (scenario_trial(RaftDirector, figure_8, ()),))
-    (result,) = run_stages(load_solution(raft, path), [stage])
-    _, remark = Reporter(raft, "en").lines(result, path)
-    assert "Not tested" in remark and "Figure 8" in remark
+
+def test_a_report_of_raft_uses_the_words_of_the_paper():
+    assert "both lead term 1" in check(RAFT["votes twice"].source(), "--stage", "votes").output
+    output = check(RAFT["applied is stable"].source(), "--stage", "persistence").output
+    assert "delivers index 1 = " in output and "slot" not in output
+
+
+def test_a_stage_whose_scenario_misses_its_situation_is_neither_passed_nor_failed(monkeypatch):
+    monkeypatch.setattr(RaftDirector, "reach", lambda run, reached: Director.reach(run, False))
+    stages = ("--stage", "heartbeats", "--stage", "replication")
+    result = check(edited("plain_raft"), *stages)
+    assert result.exit_code == 3 and "?  2  heartbeats" in result.output
+    assert "Not tested" in result.output and "Two nodes campaign in one term" in result.output
+    *_, score, incomplete = result.output.splitlines()
+    assert score == "1 of 2 stages passed." and incomplete.endswith("not tested: heartbeats")
+    data = json.loads(lab("check", *stages, "-o", "json").output)
+    assert (data["passed"], data["incomplete"], data["total"]) == (1, 1, 2)
+    verdicts = [(each["verdict"], each["untested"]) for each in data["stages"]]
+    assert verdicts == [("incomplete", ["rival_loses"]), ("passed", [])]
 
 
 def test_a_solution_that_the_model_checker_cannot_search_is_not_accused():
     source = edited("plain_raft", "(200, 400)", "(200, 400 + out.choose(range(10**6)) % 2)")
     result = check(source, "--stage", "search")
-    assert result.exit_code == 0 and "Not tested" in result.output
+    assert result.exit_code == 3 and "Not tested" in result.output

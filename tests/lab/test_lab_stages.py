@@ -121,7 +121,7 @@ def test_every_stage_trial_and_rule_has_its_texts_in_both_languages(name):
     texts = Reporter(lab, "en").texts
     assert list(texts["stages"]) == [stage.name for stage in lab.stages]
     assert set(texts["trials"]) == {trial.name for stage in lab.stages for trial in stage.trials}
-    assert all("hint_en" in stage for stage in texts["stages"].values())
+    assert all("hint_en" in rule for rule in texts["rules"].values())
     for table in texts.values():
         for key, entry in table.items():
             assert all(entry[language] for language in LANGUAGES), key

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import linecache
 import traceback
-from typing import Any, Final
+from types import FrameType
+from typing import Any, ClassVar, Final
 
 from comitia.kernel.invariant import Invariant
 from comitia.kernel.node import Node
@@ -14,6 +15,13 @@ USER_ERRORS: Final = (Exception, SystemExit)
 
 SystemExit is included: `sys.exit` there must not end this process.
 """
+
+
+class Interruption(Exception):
+    """An exception that another thread raises in a call, wherever that call happens to be."""
+
+    frame: ClassVar[FrameType | None] = None
+    """The call that is at fault; the calls that it has made are not."""
 
 
 def locate_error(error: BaseException) -> tuple[Any, str]:
@@ -31,6 +39,8 @@ def locate_error(error: BaseException) -> tuple[Any, str]:
         if is_one:
             who, where = me, f"{type(me).__name__}.{code.co_name}"
             source = linecache.getline(code.co_filename, line).strip()
+        if isinstance(error, Interruption) and frame is error.frame:
+            break
     text = str(error) or (source if who is not None else "")
     said = f"{type(error).__name__}: {text}" if text else type(error).__name__
     return who, f"{where} raised {said}{place}" if where else said + place

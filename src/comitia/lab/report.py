@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import subprocess
 import tomllib
@@ -27,7 +28,12 @@ SHOWN_FIELDS: Final = {
     "committed": "commit",
 }
 """The fields of a `View` that a run shows, each with its label."""
-MARKS: Final = {Verdict.PASSED: "✔", Verdict.FAILED: "✘", Verdict.SKIPPED: "-"}
+MARKS: Final = {
+    Verdict.PASSED: "✔",
+    Verdict.FAILED: "✘",
+    Verdict.INCOMPLETE: "?",
+    Verdict.SKIPPED: "-",
+}
 
 
 class Reporter:
@@ -57,6 +63,7 @@ class Reporter:
             "name": name,
             "title": self._text("stages", name),
             "verdict": result.verdict.value,
+            "untested": [trial for trial, remark in result.remarks if remark.is_untested],
             "remarks": remarks,
             "failure": result.finding and self._failure(result, result.finding, solution),
         }
@@ -81,9 +88,9 @@ class Reporter:
         yield ""
 
     def _failure(self, result: StageResult, finding: Finding, solution: Path) -> dict[str, Any]:
-        rules, stage = self.texts["rules"], self.texts["stages"][result.stage.name]
+        rules = self.texts["rules"]
         rule = rules.get(finding.rule, rules["other"])
-        hint = f"hint_{self.language}"
+        detail = finding.detail if rule.get("verbatim") else self._in_papers_words(finding.detail)
         command = result.trace and _shell_words(
             ["comitia", "explore", _near(result.trace), "--protocol", f"{_near(solution)}:PROTOCOL"]
         )
@@ -92,13 +99,17 @@ class Reporter:
             "rule": finding.rule,
             "statement": rule[self.language],
             "section": rule.get("section") or self.say("contract"),
-            "detail": finding.detail,
-            "hint": rule.get(hint) or stage[hint],
+            "detail": detail,
+            "hint": rule[f"hint_{self.language}"],
             "shortest": finding.shortest,
             "run": self._run(finding),
             "trace": result.trace and str(result.trace),
             "open": command,
         }
+
+    def _in_papers_words(self, text: str) -> str:
+        """Replace the words that Comitia's tools use for all protocols, such as "epoch"."""
+        return re.sub(r"\w+", lambda word: self.lab.words.get(word[0], word[0]), text)
 
     def _run(self, finding: Finding) -> list[str]:
         """Return the steps of the run.  Of one that is not shrunk, fold those without effect."""
@@ -118,7 +129,7 @@ class Reporter:
         return lines
 
     def _steps(self, events: Sequence[TraceEvent], shortest: bool) -> Iterator[tuple[str, bool]]:
-        """Yield each step as text, and whether it has an effect beyond sending messages."""
+        """Yield each step as text, and whether it is the last or does more than send messages."""
         # A violation interrupts the last step, and so carries that step's changes.
         last_step = next((each for each in reversed(events) if each.kind in STEP_KINDS), None)
         for event in events:
@@ -127,10 +138,13 @@ class Reporter:
             ):
                 continue
             if text := _describe(event):
+                if event.kind == "deliver":
+                    text = self._in_papers_words(text)
                 changes = self._changes(event)
                 if event is last_step and not changes:
                     changes = self._changes(events[-1])
-                yield text + changes, bool(changes) or event.kind not in ("recv", "timer")
+                has_effect = bool(changes) or event.kind not in ("recv", "timer")
+                yield text + changes, has_effect or event is last_step
 
     def _changes(self, event: TraceEvent) -> str:
         """Describe how a step changes the view, or the attributes in a lab without leaders."""
@@ -138,7 +152,7 @@ class Reporter:
         if self.lab.has_leader:
             view = event.view or {}
             changed = {label: view[name] for name, label in SHOWN_FIELDS.items() if name in view}
-        return f"  => {short(changed)}" if changed else ""
+        return f"  => {short(_legible_fields(changed))}" if changed else ""
 
     def _text(self, table: str, key: str) -> str:
         return str(self.texts[table][key][self.language])
@@ -146,12 +160,14 @@ class Reporter:
 
 def _describe(event: TraceEvent) -> str:
     """Return `event` in words; "" for one that a printed run omits, such as a send."""
-    node, what = f"n{event.node}", short(event.what)
+    node, what = f"n{event.node}", short(_legible(event.what))
+    if event.kind == "deliver" and isinstance(event.what, dict):
+        return f"{node} delivers slot {event.what['slot']} = {_legible(event.what['value'])}"
     return {
         "recv": f"{node} gets {what} from n{event.peer}",
         "timer": f"{node} timer {what!r} fires",
         "request": f"{node} is asked {what}",
-        "deliver": f"{node} delivers {what}",
+        "deliver": f"{node} delivers slot {event.text}",
         "answer": f"{node} answers {what} with {event.text}",
         "refuse": f"{node} refuses {what}",
         "crash": f"{node} crashes",
@@ -159,6 +175,25 @@ def _describe(event: TraceEvent) -> str:
         "note": f"{node} {event.text}" if event.node else "",
         "partition": f"-- {event.text}",
     }.get(event.kind, "")
+
+
+def _legible(value: Any) -> Any:
+    """Return the JSON `value` with quotes for each empty string, and braces around each map."""
+    match value:
+        case "":
+            return '""'
+        case {"type": _}:
+            return _legible_fields(value)
+        case dict():
+            pairs = (f"{key}: {short(item)}" for key, item in _legible_fields(value).items())
+            return "{" + ", ".join(pairs) + "}"
+        case list():
+            return [_legible(item) for item in value]
+    return value
+
+
+def _legible_fields(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: _legible(item) for name, item in fields.items()}
 
 
 def _near(path: Path) -> str:

@@ -32,6 +32,8 @@ class Verdict(StrEnum):
 
     PASSED = "passed"
     FAILED = "failed"
+    INCOMPLETE = "incomplete"
+    """No trial has failed, but one could not test the solution."""
     SKIPPED = "skipped"
     """This machine cannot run the stage."""
     NOT_RUN = "not run"
@@ -110,8 +112,10 @@ def _run_stage(solution: Solution, stage: Stage) -> StageResult:
             return StageResult(stage, Verdict.FAILED, (), trial.name, outcome, trace)
         if outcome is not None:
             remarks[trial.name] = outcome
-    skipped = Remark(SKIPPED) in remarks.values()
-    return StageResult(stage, Verdict.SKIPPED if skipped else Verdict.PASSED, (*remarks.items(),))
+    verdict = Verdict.PASSED
+    if any(remark.is_untested for remark in remarks.values()):
+        verdict = Verdict.SKIPPED if Remark(SKIPPED) in remarks.values() else Verdict.INCOMPLETE
+    return StageResult(stage, verdict, (*remarks.items(),))
 
 
 def _save_trace(finding: Finding, path: Path) -> Path | None:

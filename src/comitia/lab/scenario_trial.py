@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from functools import partial
@@ -25,6 +26,8 @@ D = TypeVar("D", bound=Director)
 
 SHRINK_ATTEMPTS: Final = 2_000
 """The most replays of one shrink, which then takes a few seconds."""
+MAX_PRINTED: Final = 20
+"""The most printed lines of one step that a trace keeps; an endless loop may print too."""
 
 
 def scenario_trial(
@@ -64,11 +67,14 @@ class _Printed(io.StringIO):
     def __init__(self, run: _TracedRun) -> None:
         super().__init__()
         self._run, self._line = run, ""
+        self._printed: Counter[int | None] = Counter()  # by step
 
     def write(self, text: str) -> int:
         *lines, self._line = (self._line + text).split("\n")
         for line in lines:
-            self._run.record("note", self._run.input.host, text=f"prints: {line}")
+            self._printed[self._run.step_index] += 1
+            if self._printed[self._run.step_index] <= MAX_PRINTED:
+                self._run.record("note", self._run.input.host, text=f"prints: {line}")
         return len(text)
 
 
@@ -76,8 +82,8 @@ def _explain(failed: Director, rules: Rules, error: BaseException) -> Finding:
     """Return the finding for the run `failed`, which has ended with `error`."""
     protocol, size, tape = failed.protocol, len(failed.hosts), failed.tape
     violation = failed.violation_from(error)
-    if isinstance(error, EndlessLoop):  # each replay of the last input would take a second
-        return _traced(protocol, size, rules, tape[:-1], violation)
+    if isinstance(error, EndlessLoop):  # not shrunk: each replay takes a second
+        return _traced(protocol, size, rules, tape, violation)
     # A value that was changed in place breaks some unrelated rule later, so look for that first.
     new_replay = partial(_new_replay, protocol, size, rules)
     replayed = new_replay(checks_contract=True).play(tape)

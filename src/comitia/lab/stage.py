@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
 from typing import Final
@@ -13,6 +13,8 @@ from comitia.kernel import Protocol
 
 SKIPPED: Final = "skipped"
 """The kind of the `Remark` of a trial that this machine cannot run."""
+BOUNDED: Final = "bounded"
+"""The kind of the `Remark` of a search that has reached its limit, as most searches do."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +45,11 @@ class Remark:
     kind: str
     detail: str = ""
 
+    @property
+    def is_untested(self) -> bool:
+        """Whether the trial says nothing about the solution."""
+        return self.kind != BOUNDED
+
 
 @dataclass(frozen=True)
 class Trial:
@@ -69,6 +76,8 @@ class Lab:
     stages: tuple[Stage, ...]
     has_leader: bool = False
     """Whether the nodes keep a log with a leader, so that their `View` is judged."""
+    words: Mapping[str, str] = field(default_factory=dict)
+    """The paper's word for each word of Comitia's tools that differs from it."""
 
     @property
     def file_name(self) -> str:

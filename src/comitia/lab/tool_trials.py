@@ -8,7 +8,7 @@ from typing import Final
 from comitia.check import Limits, Outcome, WrongModel, breadth_first, space_of
 from comitia.check.trace_export import trace_of
 from comitia.kernel import Model, Protocol
-from comitia.lab.stage import Finding, Remark, Solution, Trial
+from comitia.lab.stage import BOUNDED, Finding, Remark, Solution, Trial
 from comitia.lab.watchdog import EndlessLoop
 from comitia.sim.determinism import simulate_checked
 from comitia.sim.faults.kinds import NETWORK
@@ -63,6 +63,6 @@ def search_trial(models_of: Callable[[Protocol], Iterable[Model]], states: int) 
                     report.counterexample, protocol.name, rule, view=protocol.view
                 )
                 return Finding(rule, report.reason, header, events, shortest=True)
-        return Remark("bounded", str(min(depths))) if depths else None
+        return Remark(BOUNDED, str(min(depths))) if depths else None
 
     return Trial("model_checker", run)

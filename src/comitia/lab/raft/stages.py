@@ -131,4 +131,9 @@ STAGES = {
     "redis": (Trial("serve_redis", serve_redis),),
 }
 
-LAB = Lab("raft", tuple(Stage(name, trials) for name, trials in STAGES.items()), has_leader=True)
+LAB = Lab(
+    "raft",
+    tuple(Stage(name, trials) for name, trials in STAGES.items()),
+    has_leader=True,
+    words={"epoch": "term", "slot": "index", "slots": "entries"},
+)

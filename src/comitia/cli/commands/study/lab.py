@@ -76,8 +76,8 @@ def check(
 ) -> None:
     """Run the stages on the solution in FOLDER, until one fails.
 
-    The exit code is 0 if no stage fails, 1 if one does or the solution cannot be imported, and 2
-    if there is no solution.
+    The exit code is 0 if the stages pass, 1 if one fails or the solution cannot be imported, 2 if
+    there is no solution, and 3 if none fails but one could not test the solution completely.
 
     Example: comitia lab check --stage figure-8
     """
@@ -95,16 +95,25 @@ def check(
     except LabError as cause:
         results, error = [StageResult(stage, Verdict.NOT_RUN) for stage in stages], str(cause)
     verdicts = [result.verdict for result in results]
-    score = {"passed": verdicts.count(Verdict.PASSED), "total": len(stages)}
+    incomplete = [each.stage.name for each in results if each.verdict == Verdict.INCOMPLETE]
+    score = {
+        "passed": verdicts.count(Verdict.PASSED),
+        "incomplete": len(incomplete),
+        "total": len(stages),
+    }
     if output == "json":
         listed = [reporter.data(result, path) for result in results]
         click.echo(json.dumps({"lab": lab.name, **score, "error": error, "stages": listed}))
     else:
         click.echo(error or reporter.say("score", **score))
+        if incomplete:
+            click.echo(reporter.say("incomplete", stages=", ".join(incomplete)))
         if score["passed"] == len(lab.stages):
             click.echo(reporter.say("finished"))
     if error or Verdict.FAILED in verdicts:
         raise SystemExit(1)
+    if incomplete:
+        raise SystemExit(3)
 
 
 def _find_solution(place: Path) -> tuple[Lab, Path]:
