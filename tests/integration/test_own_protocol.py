@@ -63,3 +63,4 @@ def test_only_our_logs_keep_one_and_only_those_with_a_trusted_leader_choose_thei
     trusting = {"multipaxos", "raft", "viewstamped", "zab"}
     assert {each.name for each in ours if has_read_option(each)} == trusting
     assert {each.name for each in ours if keeps_log(each)} == {*trusting, "pbft"}
+    assert all(each.make(1, (1, 2, 3)).forwards_reads for each in ours if keeps_log(each))

@@ -269,6 +269,19 @@ def test_who_waits_for_what_was_decided_is_answered_although_a_key_is_due() -> N
     assert len(answers) == 1
 
 
+def test_a_barrier_without_a_read_index_waits_until_its_own_entry_is_applied() -> None:
+    cluster = Cluster()
+    host, applied = cluster.hosts[2], []
+    host.node.forwards_reads, cluster.mute, cluster.slow = False, True, []
+    host.service.sync(lambda replies: applied.append(host.service.slot))
+    cluster.run()
+    cluster.later(1000)
+    assert applied == [] and len(cluster.slow) == 1
+    cluster.log += [b"", *cluster.slow, *cluster.slow]  # a batch may be decided twice
+    cluster.run()
+    assert applied == [2]
+
+
 def test_a_full_disk_does_not_fail_reads_because_a_key_is_due() -> None:
     cluster = Cluster()
     client, host = Client(cluster.hosts[2]), cluster.hosts[2]
