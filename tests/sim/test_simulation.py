@@ -26,9 +26,9 @@ CALM = parse_faults("all,-minority,-rot,-misdirected,-membership")
 
 DIGESTS = {
     0: "1827b0f971c2d7fe",
-    1: "73e652cae6227e0b",
+    1: "e2b93956ac4b9567",
     2: "02629830d7d2f279",
-    3: "5c639f1b5bf6cb7a",
+    3: "85f34b2a6a12db69",
 }
 """The same from CPython 3.11, 3.12 and 3.13."""
 

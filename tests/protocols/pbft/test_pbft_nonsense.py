@@ -38,6 +38,8 @@ class Babble:
             return random.choice((-1, 0, 1, 1, 2, 2, 3, 4, 5, 128, 1 << 62))
         if kind is bytes:
             return random.choice(self.digests)
+        if kind is str:
+            return random.choice(("", "c1", "c2", "名\n"))
         if kind is bool:
             return random.random() < 0.5
         if kind is type(None):
