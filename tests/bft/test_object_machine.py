@@ -36,7 +36,10 @@ from comitia.bft.objects.client import ClientCodec, interpret
 from comitia.bft.objects.impure_calls import impure_calls
 from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine
 from comitia.bft.reply_quorum import ReplyQuorum
+from comitia.embedded.serialization import repetitions, set_order
+from comitia.embedded.serialization.layout import PIECES
 from comitia.kernel import DecodeError
+from comitia.node.application_interface import UnsavableState
 
 MEMBERS = (1, 2, 3, 4)
 CODEC = ClientCodec(Shop)
@@ -133,6 +136,65 @@ def test_an_audit_accepts_a_long_chain_once_all_replicas_can_save_it(level, monk
         call(one, "keep", 0)
     other.restore(one.snapshot())
     assert one.digest() == other.digest() and bool(other.object.kept) == (level == 5)
+
+
+def doubled_tuples():
+    pair = ()
+    for _ in range(100):
+        pair = pair, pair
+    return pair
+
+
+TEXT = "x" * (4 << 20)
+REPETITIVE = {
+    "tuples": doubled_tuples,
+    "tuples in a set": lambda: {Ticket(doubled_tuples()), Ticket("a")},
+    "a long tuple": lambda: [tuple(range(1000))] * 100_000,
+    "list": lambda: [TEXT] * 1000,
+    "nested list": lambda: [[], *[TEXT] * 1000],
+    "keys": lambda: [{TEXT: 1} for _ in range(1000)],
+    "values": lambda: dict.fromkeys(range(1000), TEXT),
+    "records": lambda: [Block(TEXT, number) for number in range(1000)],
+    "deques": lambda: [deque([TEXT]) for _ in range(1000)],
+    "errors": lambda: [ValueError(TEXT) for _ in range(1000)],
+    "numbers": lambda: [1 << (1 << 22)] * 1000,
+}
+
+
+@pytest.mark.parametrize("name", REPETITIVE)
+def test_a_small_object_with_endless_bytes_is_named_and_keeps_serving(name, monkeypatch):
+    def keep(self, value):
+        self.kept = [REPETITIVE[name]()] if value else []
+
+    monkeypatch.setattr(Shop, "keep", comitia.command(keep))
+    monkeypatch.setattr(machine_module, "MAX_COMPARED_ENTRIES", 3000)
+    monkeypatch.setattr(repetitions, "MAX_REPEATED_ENTRIES", 10_000)
+    monkeypatch.setattr(repetitions, "MAX_BYTES", 10 << 20)
+    machine = started()
+    call(machine, "keep", True)
+    with pytest.raises(UnsavableState, match=r"Shop\.kept: (its texts|shared tuples)"):
+        machine.digest()
+    assert call(machine, "put", "chair") == 1
+    call(machine, "keep", False)
+    assert machine.digest()
+
+
+def test_a_constant_tuple_and_a_text_in_equal_records_may_occur_at_will(monkeypatch):
+    monkeypatch.setattr(repetitions, "MAX_REPEATED_ENTRIES", 10)
+    monkeypatch.setattr(repetitions, "MAX_BYTES", 5 << 20)
+    one, other = started(), started()
+    one.object.kept = [("a", "b")] * 100 + [Block(TEXT) for _ in range(100)]
+    other.restore(one.snapshot_without_fork())
+    assert other.object.kept == one.object.kept
+
+
+def test_a_set_is_not_sorted_by_bytes_that_repeat_a_large_shared_part(monkeypatch):
+    monkeypatch.setattr(set_order, "MAX_KEY_BYTES", 100_000)
+    one, other, proposal = started(), started(), Block("x" * 10_000)
+    one.object.kept = [{Block(voter, proposal) for voter in range(100)}]
+    other.restore(one.snapshot())
+    assert other.object.kept == one.object.kept and one.digest() == other.digest()
+    assert list(one.snapshot())[1].startswith(bytes([0x92, PIECES]))
 
 
 def test_a_snapshot_merges_only_the_frozen_records_that_nothing_tells_apart():
@@ -263,6 +325,32 @@ def test_bytecode_reveals_impure_methods_before_any_call():
         "Shop.process": "os.getpid",
         "Shop.stamp": "os.getpid",
     }
+
+
+def test_bytecode_reveals_methods_that_use_the_order_of_a_stored_set():
+    class Club:
+        @comitia.query
+        def listed(self):
+            return list(self.members), list(self.names)
+
+        @comitia.command
+        def draw(self):
+            return self._any()
+
+        def _any(self):
+            return self.members.pop()
+
+        @comitia.query
+        def text(self):
+            return ", ".join(self.members)
+
+        @comitia.query
+        def ordered(self):
+            return sorted(self.members), len(self.members), "a" in self.members
+
+    found = "the order of the set self.members"
+    expected = [("Club.draw", found), ("Club.listed", found), ("Club.text", found)]
+    assert impure_calls(Club, ["members"]) == expected
 
 
 def test_a_random_constructor_is_named():

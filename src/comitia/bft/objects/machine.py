@@ -56,6 +56,8 @@ from comitia.system.logging import Logger
 AUDITED_FIRST, AUDIT_INTERVAL = 20, 4096
 """Replicas audit the first calls of each method, and later one in this many."""
 MAX_AUDITED_ENTRIES = 10_000
+MAX_COMPARED_ENTRIES = 300_000
+"""An audit compares nothing if its call lets the object grow beyond this."""
 ANY_GRAPH_LEVEL = 5
 """From this feature level on, all replicas can save long chains, any cycle, and `VALUE_TYPES`."""
 AGREED_CODE_LEVEL = 5
@@ -396,8 +398,9 @@ class BftObjectMachine(OpaqueObjectMachine):
     def _audit(self, command: Command, caller: str) -> tuple[bytes, list[bytes]]:
         """Execute a call on the object and on a copy; return its reply and the two digests."""
         method, serializer = self._methods[command[0]], self.code.serializer
+        limit: float = MAX_COMPARED_ENTRIES
         if self.feature_level() < ANY_GRAPH_LEVEL:
-            serializer = self.code.released_serializer
+            serializer, limit = self.code.released_serializer, math.inf
         try:
             before = serializer.save(self.object, MAX_AUDITED_ENTRIES)
             copy = serializer.load(before)
@@ -407,7 +410,9 @@ class BftObjectMachine(OpaqueObjectMachine):
         reply = self._call(self.object, command, caller)
         second_reply = self._call(copy, command, caller)
         try:
-            after, second_after = serializer.save(self.object), serializer.save(copy)
+            after, second_after = serializer.save(self.object, limit), serializer.save(copy, limit)
+        except TooManyEntries:
+            return reply, []
         except SerializationError as error:
             self._undo(command, before, f"after {method.name}, {error}")
             return REFUSED + b"the object could not be saved after it; see a replica's log", []

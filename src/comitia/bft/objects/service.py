@@ -27,6 +27,7 @@ from comitia.bft.objects.machine import (
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.bft.replica_service import ReplicaService
 from comitia.embedded.machine import OutdatedCode
+from comitia.embedded.record_fields import attributes_of
 from comitia.kernel import Node, NodeId, Propose, Record, Request, Slot
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.reply import Reply
@@ -122,7 +123,9 @@ class ObjectService(ReplicaService):
         super().attach(host)
         self._replica.permits = partial(self._permits, self._replica.permits)
         self._store.keep_installed()
-        for method, source in impure_calls(self._object.kind):
+        new = attributes_of(self._store.installed.construct())
+        sets = [name for name, value in new.items() if type(value) in (set, frozenset)]
+        for method, source in impure_calls(self._object.kind, sets):
             log.warning(f"{method} uses {source}, which is not deterministic: {DETERMINISM_ADVICE}")
 
     @property

@@ -15,10 +15,10 @@ from comitia.bft.objects.instances import SortedFrozenset, SortedSet
 from comitia.bft.objects.recursion import stack_budget
 from comitia.embedded.serialization import SerializationError, Serializer, TooManyEntries
 from comitia.embedded.serialization.layout import PIECES
+from comitia.embedded.serialization.repetitions import MAX_BYTES as MAX_STATE_BYTES
 from comitia.embedded.serialization.value_types import ReleasedTypes
 from comitia.kernel import DecodeError
 
-MAX_STATE_BYTES = 1 << 30
 SAVE_FRAMES, LOAD_FRAMES = 1000, 3000
 """The room for the program's own methods, such as `__hash__`; it is equal at all replicas."""
 RELEASED_LEVELS = SAVE_FRAMES // (3 if sys.version_info < (3, 12) else 2) - 2
@@ -30,7 +30,7 @@ _SETS = {"SortedSet": SortedSet, "SortedFrozenset": SortedFrozenset}
 class StateSerializer(Serializer):
     """The serializer of `comitia.open`, made canonical and confined to known classes."""
 
-    for_signing = sorts_all_sets = True
+    for_signing = sorts_all_sets = bounded = True
 
     def __init__(self, root: type, classes: Mapping[str, type]) -> None:
         super().__init__(root)
@@ -97,7 +97,7 @@ class ReleasedStateSerializer(StateSerializer):
     An audit undoes a call after which the object cannot be saved, and all replicas must agree.
     """
 
-    sorts_all_sets = False
+    sorts_all_sets = bounded = False
 
     def __init__(self, root: type, classes: Mapping[str, type]) -> None:
         super().__init__(root, classes)

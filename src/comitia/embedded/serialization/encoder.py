@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cache
 from inspect import getattr_static
 from itertools import chain, count, repeat
@@ -49,6 +49,7 @@ from comitia.embedded.serialization.reduction import (
     lists_fields,
     reduce,
 )
+from comitia.embedded.serialization.repetitions import BYTES_PER_ENTRY, Repetitions, text_bytes
 
 BULK = 8
 """From this many instances of one class on, it pays to encode them together."""
@@ -68,6 +69,8 @@ class Options(NamedTuple):
     """Whether to write every NaN alike, and equal frozen records once."""
     careful: bool = False
     """Whether to look for huge integers and invalid Unicode, which MessagePack lacks."""
+    bounded: bool = False
+    """Whether the limits of `repetitions.py` apply."""
 
 
 class Encoder:
@@ -97,6 +100,7 @@ class Encoder:
         # Without it, a list of frozen blocks that form a chain would take quadratic space.
         interns = options.for_signing or (options.by_value and options.in_pieces)
         self._intern = RecordInterner().intern if interns else None
+        self._repetitions = Repetitions() if options.bounded else None
 
     def encode(self, root: Any) -> Any:
         """Return the node of `root`.  Raises SerializationError, TooManyEntries and NeedsPieces."""
@@ -129,12 +133,18 @@ class Encoder:
 
     def _node(self, value: Any) -> Any:
         kind: Any = type(value)
-        if kind is tuple:
-            return TUPLE, self._each(value)
+        if kind is tuple or kind is frozenset:
+            node: Any = (
+                (TUPLE, self._each(value)) if kind is tuple else (FROZEN, self._elements(value))
+            )
+            if self._repetitions is not None:  # the nodes of a nested value are still missing
+                self._repetitions.add_tuple(value, is_flat=bool(node[1]) or not value)
+            return node
         if kind in SCALARS:
-            return _scalar(value)
-        if kind is frozenset:
-            return FROZEN, self._elements(value)
+            node = _scalar(value)
+            if kind is int and node is not value:
+                self._count(0, node)
+            return node
         by_value = self._by_value
         if self._intern is not None and fields(kind):
             value, by_value = self._intern(value), False
@@ -167,10 +177,14 @@ class Encoder:
                 self._found.add(kind)
         return simple
 
-    def _count(self, entries: int) -> None:
-        self._left -= entries
+    def _count(self, entries: int, values: Iterable[Any] = ()) -> None:
+        """Count `entries`, and the texts among `values`."""
+        size = 0 if self._repetitions is None else text_bytes(values)
+        self._left -= entries + size / BYTES_PER_ENTRY
         if self._left < 0:
             raise TooManyEntries
+        if size and self._repetitions is not None:
+            self._repetitions.add_text(size)
 
     def _are_flat(self, values: Sequence[Any]) -> bool:
         """Return whether MessagePack can write all `values` as they are."""
@@ -185,7 +199,7 @@ class Encoder:
 
         `is_next` says that no other value is written before them.
         """
-        self._count(len(values))
+        self._count(len(values), values)
         if self._are_flat(values):
             return values
         nodes = self._in_bulk(values) if is_next and len(values) >= BULK else []
@@ -220,14 +234,15 @@ class Encoder:
         self.places.update(places)
         self._held += values
         first = self._object(kind, attributes[0])
-        self._count(len(names) * (len(rows) - 1))
+        self._count(len(names) * (len(rows) - 1), chain.from_iterable(rows[1:]))
         return [first, *zip(repeat(OBJECT), repeat(self._shapes[kind, names]), rows[1:])]
 
     def _dict(self, value: dict[Any, Any]) -> Any:
-        self._count(len(value))
         as_is = self._as_is
         if as_is.issuperset(map(type, value.values())) and as_is.issuperset(map(type, value)):
+            self._count(len(value), chain(value, value.values()))
             return MAP, value
+        self._count(len(value))
         keys = [*value]
         values = self._each([*value.values()], is_next=self._are_flat(keys))
         return DICT, self._each(keys), values  # the last pending list is written first
@@ -268,10 +283,11 @@ class Encoder:
             parts.append(state)
         elif way != NAMED and self._are_flat(parts[0]):  # a fast path, as for dates and decimals
             self._held.append(None)
-            self._count(len(parts[0]))
+            self._count(len(parts[0]), parts[0])
             return MADE, way, name, (LIST, parts[0])
         if not names and (items or pairs):
             parts += list(items or ()), list(pairs or ())
+        self._count(0, parts)
         node = [MADE, way, name]
         children = self._before_names(parts, names, node) if names else iter(parts)
         self._pending.append((children, node, self._level))

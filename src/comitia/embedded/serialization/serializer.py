@@ -8,6 +8,7 @@ import math
 import sys
 import threading
 from collections.abc import Collection
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -54,6 +55,8 @@ class Serializer:
     """Whether to write by value, equal frozen records once, and every NaN alike."""
     sorts_all_sets = False
     """Whether to sort integers in a subclass of `set` too, unlike released versions."""
+    bounded = False
+    """Whether to refuse a value that repeats too much: see `repetitions.py`."""
 
     def __init__(self, root: type) -> None:
         """Create a serializer for the state, arguments and results of the replicated class `root`.
@@ -88,7 +91,10 @@ class Serializer:
         if not self.for_signing and (data := _pack_flat(value)):
             return data
         signs = self.for_signing
-        options = Options(entries, without, by_value or signs, classes, levels, False, signs)
+        by_value = by_value or signs
+        options = Options(
+            entries, without, by_value, classes, levels, for_signing=signs, bounded=self.bounded
+        )
         try:
             return with_more_frames(SAVE_FRAMES, self._pack, value, options)
         except (SerializationError, TooManyEntries, MemoryError):
@@ -103,8 +109,9 @@ class Serializer:
         return self.pack(value, without=without, levels=ARGUMENT_LEVELS)
 
     def _pack(self, value: Any, options: Options) -> bytes:
+        sort_key = partial(self._sort_key, options.entries if self.bounded else math.inf)
         try:
-            return self._pack_with(SetOrder(self, value, self._sort_key), value, options)
+            return self._pack_with(SetOrder(self, value, sort_key), value, options)
         except NeedsPieces:
             options = options._replace(in_pieces=True)
         if options.entries < math.inf:  # count first, because ordering the sets takes longer
@@ -118,8 +125,9 @@ class Serializer:
             careful = options._replace(careful=True)
             return _encode(Encoder(self, careful, order.sorted).encode(value))
 
-    def _sort_key(self, order: SetOrder, element: Any) -> bytes:
-        options = Options(by_value=self.for_signing, for_signing=self.for_signing)
+    def _sort_key(self, entries: float, order: SetOrder, element: Any) -> bytes:
+        signs = self.for_signing
+        options = Options(entries, by_value=signs, for_signing=signs, bounded=self.bounded)
         return self._pack_with(order, element, options)
 
     def pack_checked(self, instance: Any, entries: float = math.inf) -> bytes:
@@ -146,8 +154,9 @@ class Serializer:
     def blame_attribute(self, instance: Any, error: Exception) -> SerializationError:
         """Return the `error` of saving `instance`, with the name of the attribute at fault."""
         owner = type(instance).__qualname__
+        options = Options(in_pieces=True, careful=True, bounded=self.bounded)
         for name, value in attributes_of(instance).items():
-            encoder = Encoder(self, Options(in_pieces=True, careful=True), list)
+            encoder = Encoder(self, options, list)
             encoder.places[id(instance)] = 0  # so that no other attribute is reached
             try:
                 self._read_back(_encode(encoder.encode([value])))

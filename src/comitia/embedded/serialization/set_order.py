@@ -12,6 +12,8 @@ from comitia.embedded.serialization.layout import Classes
 
 MAX_SET_NESTING = 24
 """The recursive encoder took twice the time for each set in a set, so it wrote no more."""
+MAX_KEY_BYTES = 256 << 20
+"""The elements of a set may share a large part, which the bytes of each would repeat."""
 _SORTABLE = ({int}, {str}, {bytes})
 
 
@@ -61,8 +63,14 @@ class SetOrder:
         if id(elements) in self._open or len(self._open) >= MAX_SET_NESTING:
             raise NeedsPieces
         self._open[id(elements)] = 0
+        keys: dict[int, Any] = {}
+        size = 0
         try:
-            keys: dict[int, Any] = {id(each): bytes_of(self, each) for each in elements}
+            for each in elements:
+                key = keys[id(each)] = bytes_of(self, each)
+                size += len(key)
+                if size > MAX_KEY_BYTES:
+                    raise NeedsPieces
         finally:
             nesting = self._open.pop(id(elements)) + 1
         if len(set(keys.values())) < len(keys):  # objects that differ only in who refers to them
