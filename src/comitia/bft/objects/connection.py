@@ -107,6 +107,7 @@ class Connection:
         self.users: WeakSet[object] = WeakSet()
         self._closed = self._waking = False
         self._queue: deque[PendingCall] = deque()
+        self._retries: list[PendingCall] = []
         self._unanswered: set[PendingCall] = set()
         started: Future[None] = Future()
         self._thread = threading.Thread(
@@ -200,6 +201,8 @@ class Connection:
     def _take_queue(self) -> None:
         self._waking = False  # first, so that a later call wakes the loop again
         obstacle = self.links.gateway.obstacle
+        if not obstacle:  # so that no new call overtakes them
+            self._send_retries()
         while self._queue:
             call = self._queue.popleft()
             self._unanswered.add(call)
@@ -239,7 +242,14 @@ class Connection:
     def _retry(self, call: PendingCall, reason: str) -> None:
         call.submitted = False
         if call.left_s > RETRY_S:
-            self._loop.call_later(RETRY_S, lambda: self._send(call, self.links.gateway.obstacle))
+            if not self._retries:
+                self._loop.call_later(RETRY_S, self._send_retries)
+            self._retries.append(call)
         else:
             self._unanswered.discard(call)
             call.complete(NotExecuted(reason))
+
+    def _send_retries(self) -> None:
+        calls, self._retries = self._retries, []
+        for call in calls:
+            self._send(call, self.links.gateway.obstacle)
