@@ -17,7 +17,10 @@ from zlib import crc32
 PACKAGE = os.path.dirname(__file__)
 STAMP = "build_id.txt"
 """The file in which a wheel carries its digest, so that a start need not read all sources."""
-SOURCES = ".py", ".pyi", ".c", ".h", ".lua", ".tla", ".cfg", ".js", ".json", ".css", ".html"
+SOURCES = (
+    *(".py", ".pyi", ".c", ".h", ".lua", ".tla", ".cfg"),
+    *(".js", ".json", ".css", ".html", ".md", ".toml"),
+)
 
 
 def _sources(folder: str) -> Iterator[str]:
