@@ -46,6 +46,7 @@ def test_a_seed_sends_the_same_bytes_with_other_hash_seeds_and_without_the_exten
     assert fingerprints(PYTHONHASHSEED="2", COMITIA_EXTENSION="off") == found
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_a_campaign_resumes_where_it_has_ended(tmp_path) -> None:
     words = f"raft --cluster --door locks --seconds 2 --faults crash --jobs 1 --out {tmp_path}"

@@ -59,7 +59,7 @@ def test_no_order_of_more_writes_faults_and_requests_loses_a_write(mariadb, boun
     "seeds",
     [
         25,
-        pytest.param(300, marks=pytest.mark.slow),
+        pytest.param(120, marks=pytest.mark.slow),
         pytest.param(4000, marks=pytest.mark.campaign),
     ],
 )

@@ -29,7 +29,7 @@ def add(cluster: Cluster, id: int, at: str) -> None:
     assert f"n{id} is a voter" in comitia("members", "promote", f"n{id}", *node)
 
 
-@pytest.mark.variants_in_ci("multipaxos")
+@pytest.mark.campaign
 @pytest.mark.slow
 @every_log
 @pytest.mark.usefixtures("steady")

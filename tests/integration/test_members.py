@@ -94,6 +94,7 @@ def test_a_replacement_goes_on_where_it_was_interrupted(tmp_path: Path, protocol
         cluster.stop()
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_one_member_after_the_other_loses_its_disk_and_each_is_replaced(tmp_path: Path) -> None:
     cluster = LocalCluster(tmp_path, Ports.free(3))

@@ -114,6 +114,7 @@ def test_clients_are_served_correctly_while_one_replica_lies(
         assert verdict, str(verdict)
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.peer("redis-server")
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")

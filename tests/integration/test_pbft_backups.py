@@ -112,6 +112,7 @@ def test_one_replica_can_neither_block_nor_poison_a_backup(tmp_path: Path, monke
                     assert values(backup, "latest") == [(bad_step + lie).encode()]
 
 
+@pytest.mark.campaign
 def test_a_rescue_leaves_out_a_directory_with_another_history(tmp_path: Path):
     cluster = patient(tmp_path / "old")
     with serving(cluster):

@@ -13,6 +13,7 @@ from test_linearizable import Clients
 from test_pbft import Gated, patient
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_a_replica_takes_the_place_of_another_while_clients_are_served(tmp_path: Path) -> None:
     cluster = Gated(tmp_path, size=5)

@@ -68,6 +68,7 @@ def last_words(cluster: Cluster, id: int) -> str:
     return cluster._local.tail(id, 4)
 
 
+@pytest.mark.campaign
 def test_kills_a_damaged_table_and_a_replaced_member_lose_nothing(tmp_path: Path) -> None:
     cluster = cluster_at(tmp_path, 3, store="disk")
     with serving(cluster):

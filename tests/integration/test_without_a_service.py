@@ -14,6 +14,7 @@ from comitia.system.ports import free_block
 REDIS, SQL = CASES["redis"], CASES["sql"]
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.usefixtures("patience")
 def test_the_refusal_names_the_option_that_saves_the_rest(tmp_path):

@@ -154,6 +154,7 @@ def test_a_fault_that_nobody_knows_is_refused() -> None:
     assert "cannot inject 'flood'; use `comitia sim --cluster`, or choose from" in result.output
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_a_cluster_comes_through_a_few_faults(tmp_path: Path) -> None:
     words = ["torture", "--minutes", "0.1", "--faults", "kill,cut", "--seed", "7", "-o", "json"]

@@ -19,6 +19,7 @@ RARE = {
     "lease.expiry-overtaken",
     "lease.renewal-overtakes",
     "member.acquitted",
+    "member.change-undone",
     "member.replaced-after-lost-disk",
     "member.stopped-by-damage",
     "operators.advice-of-refusal",

@@ -407,6 +407,7 @@ ELEMENTS = [Random(number).randbytes(5_000).hex().encode() for number in range(6
 """Six million bytes that do not become much fewer."""
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.peer("redis-server")
 def test_large_keys_of_a_redis_server_move_in_by_migrate(
