@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import astuple, dataclass
+from dataclasses import asdict, dataclass
 
 from comitia.bft import ledger
 from comitia.embedded.decorators import command, query
@@ -40,7 +40,7 @@ class Ledger(ledger.Ledger):
         except ledger.InsufficientFunds as error:
             raise InsufficientFunds(*error.args) from None
         self.transfers += 1
-        self.journal[-1] = Transfer(*astuple(self.journal[-1]), self.transfers)
+        self.journal[-1] = Transfer(**asdict(self.journal[-1]), number=self.transfers)
         return left
 
     @query
