@@ -192,7 +192,8 @@ def test_data_older_than_papers_get_one_cluster_id_at_their_next_start(tmp_path:
     ("told", "lost"),
     [
         ((b"", b""), False),  # a new cluster
-        ((b"old", b""), False),  # one of them may be Byzantine
+        ((b"old", b"", b""), False),  # one of them may be Byzantine
+        ((b"", b"old", b"old"), True),  # or the one that knows no disk
         ((b"old", b"old"), True),
     ],
 )

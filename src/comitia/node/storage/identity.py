@@ -191,8 +191,12 @@ class AdmissionGate:
         """The name of the cluster that has taken over this one's data; empty if there is none."""
         self._on_superseded: Callable[[], None] = lambda: None
         self.admission.asks = signed
-        if (failure := self.save()) is not None:  # a cluster of one is bootstrapped at once
-            raise SnapshotError(failure)
+        if self.admission.identity != self._saved:  # a cluster of one is bootstrapped at once
+            try:  # nobody waits for this member yet, so a slow disk needs no timeout
+                self._write(self.admission.identity)
+            except OSError as error:
+                raise SnapshotError(f"{directory / datadir.IDENTITY}: {error.strerror}") from error
+            self._saved = self.admission.identity
         self._admit_if_ready()
 
     @property
@@ -260,10 +264,9 @@ class AdmissionGate:
                 "start it with --initial-cluster-state new"
             )
         if self.admission.asks:
-            outstanding = self._witnesses_needed - len(self._witnesses)
             return (
                 f"n{self.admission.id} comes with an empty disk: whether it had another before, "
-                f"{outstanding} more members have to say"
+                f"{self._missing_witnesses} more members have to say"
             )
         if not self.admission.founding:
             return None
@@ -456,20 +459,27 @@ class AdmissionGate:
                 self._on_outdated(_changed_disk_advice(admission.id))
             return
         self._witnesses[peer] = remembered.id if remembered is not None else b""
-        lost_disks = {
-            disk for disk in self._witnesses.values() if disk not in (b"", admission.identity.disk)
-        }
-        loss_reports = [disk for disk in self._witnesses.values() if disk in lost_disks]
-        if len(loss_reports) > self._max_faulty:
-            admission.identity = replace(admission.identity, after=tuple(sorted(lost_disks)))
+        if len(loss_reports := self._loss_reports) > self._max_faulty:
+            admission.identity = replace(admission.identity, after=tuple(sorted({*loss_reports})))
             log.warning("disk lost", node=admission.id, known_by=len(loss_reports))
-        elif len(self._witnesses) < self._witnesses_needed or self._may_only_rejoin:
+        elif self._missing_witnesses > 0 or self._may_only_rejoin:
             return
         if self.save() is None:
             admission.asks = False
             self._witnesses.clear()
             self._introduction_changed()
             self._admit_if_ready()
+
+    @property
+    def _loss_reports(self) -> list[bytes]:
+        """The earlier disk of this member, once for each witness that knows one."""
+        present = b"", self.admission.identity.disk
+        return [disk for disk in self._witnesses.values() if disk not in present]
+
+    @property
+    def _missing_witnesses(self) -> int:
+        """How many more peers must know no earlier disk, for this member to begin anew."""
+        return self._witnesses_needed - len(self._witnesses) + len(self._loss_reports)
 
     def _note_earlier_disk(self, peer: NodeId, disk: bytes) -> None:
         """Declare `disk` lost too, if `peer` has missed several losses and still remembers it.
