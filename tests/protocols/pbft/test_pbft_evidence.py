@@ -168,6 +168,20 @@ def test_a_repair_does_not_wait_for_the_snapshots_that_a_slow_replica_skips():
     assert world.evidence(3) == [(2, "false-state", True)]
 
 
+@pytest.mark.heavy
+def test_a_snapshot_that_only_a_stopped_replica_could_sign_delays_no_audit():
+    world = World()
+    world.crash(4)
+    for id in (1, 2, 3):  # each host has skipped the snapshots of the others
+        node = world.nodes[id]
+        node.unproved_snapshot = replace(node.executed, slot=1, sequence=1), b"n%d" % id
+        node.snapshot_schedule = node.snapshot_schedule.starting_at(1).with_due_slot(1, 1 << 20)
+    world.propose(3, "x")
+    world.propose(3, "y")
+    world.wait(2500)
+    assert all(world.nodes[id].snapshot > 1 for id in (1, 2, 3))
+
+
 # Equivocation.
 
 

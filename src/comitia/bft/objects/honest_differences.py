@@ -35,6 +35,7 @@ class HonestDifferences:
         It begins at 0, because the snapshot with which a replica starts may follow such an event.
         """
         self._next_poll_ms = self._idle_until_ms = 0
+        self._snapshot_before_fetch: Slot | None = None
 
     def format(self, replica: PbftReplica) -> str:
         """Return what this replica's results depend on, besides the log and Comitia's build."""
@@ -53,7 +54,7 @@ class HonestDifferences:
 
     def expect_switch(self) -> None:
         """Note that the others may move to code that this replica has."""
-        self._idle_until_ms = 0
+        self._idle_until_ms, self._snapshot_before_fetch = 0, None
 
     def requests(self, host: HostAPI, replica: PbftReplica) -> list[Request]:
         """Return the request for a snapshot, if f + 1 others have a better one."""
@@ -61,6 +62,10 @@ class HonestDifferences:
         if now_ms < self._next_poll_ms or replica.awaits_repair:
             return []
         self._next_poll_ms = now_ms + POLL_MS
+        if not self._machine.missing_code:
+            self.expect_switch()
+        elif self._snapshot_before_fetch not in (None, replica.snapshot):  # a fetch may also fail
+            self._idle_until_ms, self._snapshot_before_fetch = now_ms + IDLE_FETCH_MS, None
         later = replica.signers_of_later_snapshots()
         if self._machine.missing_code:
             rivals = [*later.values()] if now_ms >= self._idle_until_ms else []
@@ -75,5 +80,6 @@ class HonestDifferences:
         if all(len(signers) <= replica.faults for signers in rivals):
             return []
         self._next_poll_ms = now_ms + FETCH_REST_MS
-        self._idle_until_ms = now_ms + IDLE_FETCH_MS if self._machine.missing_code else 0
+        if self._machine.missing_code:
+            self._snapshot_before_fetch = replica.snapshot
         return [FetchState()]

@@ -115,7 +115,10 @@ class Audits(Section):
         # The schedule keeps frequent markers from replacing snapshots before they are certified.
         slot = executed.slot
         self.snapshot_schedule = self.snapshot_schedule.with_due_slot(slot - 1, slot)
-        if self.snapshot_schedule.should_take(self.unproved):
+        # But the only signer that is left may be the replica that needs the next snapshot.
+        patience = RETRY_TICKS + REST_FACTOR * self.snapshot_ticks
+        is_overdue = self.ticks - self.written_tick >= patience
+        if self.snapshot_schedule.should_take(0 if is_overdue else self.unproved):
             self.request_snapshot(out)
 
     # Attestations.
@@ -142,7 +145,7 @@ class Audits(Section):
     def attest_snapshot(self, state: Executed, content: Digest, out: Out) -> None:
         first_tick = self.snapshot_first_ticks.get(state.slot, self.ticks)
         self.snapshot_first_ticks = above(self.snapshot_first_ticks, state.slot)
-        self.snapshot_ticks = max(self.ticks - first_tick - 1, 0)
+        self.snapshot_ticks, self.written_tick = max(self.ticks - first_tick - 1, 0), self.ticks
         if self.audits:
             attestation = self.attest("state", state.slot, state.signed_form, content)
             out.broadcast(sorted({self.id, *self.auditing_peers}), attestation)

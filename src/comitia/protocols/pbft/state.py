@@ -380,6 +380,7 @@ class State(Replica):
         self.marker_ticks: Map[NodeId, int] = Map()  # of each member's last marker
         self.snapshot_first_ticks: Map[Slot, int] = Map()  # of `requested_snapshots`
         self.snapshot_ticks = 0  # how long the last snapshot took
+        self.written_tick = 0  # when it was complete
         self.audited_slot = 0  # where f + 1 members last attested this replica's state
         self.false_slot = 0  # where f + 1 members last contradicted it
         self.awaits_repair = False  # if so, this replica executes nothing
