@@ -32,6 +32,9 @@ class CodeRunner(Protocol):
     @property
     def code_in_force(self) -> str: ...
 
+    @property
+    def awaits_code(self) -> bool: ...
+
     def objection_to_code(self, name: str) -> str: ...
 
 
@@ -58,6 +61,8 @@ class RecordKeeper(Agreement):
             if change.code and (objection := self._runner.objection_to_code(change.code)):
                 raise ValueError(f"the code {change.code} is not approved: {objection}")
             if record is None and not change.code:
+                if self._runner.awaits_code:  # later owners would propose another record
+                    raise ValueError("the replicas have not agreed on their code yet; try again")
                 change = replace(change, code=self._runner.code_in_force)
             for each in change.add:
                 _check_certificate(each)

@@ -169,6 +169,11 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         """The digest of the code on which the replicas have agreed, or ""."""
         return ""
 
+    @property
+    def awaits_code(self) -> bool:
+        """Whether this replica has yet to see the beginning of a new or restored object."""
+        return False
+
     def objection_to_code(self, name: str) -> str:
         """Return why this replica's owner must not approve the code `name`, or ""."""
         return "these replicas run no object"

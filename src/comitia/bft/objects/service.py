@@ -148,6 +148,10 @@ class ObjectService(ReplicaService):
     def code_in_force(self) -> str:
         return self._object.header.code or ""
 
+    @property
+    def awaits_code(self) -> bool:
+        return not self._object.header.version or self._object.header.code == ""
+
     def status_facts(self) -> Mapping[str, str]:
         machine, installed = self._object, self._store.installed.digest
         facts = {
