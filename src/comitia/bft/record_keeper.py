@@ -11,7 +11,7 @@ from typing import Protocol
 
 import msgspec
 
-from comitia.bft.record_report import Decision, RecordReport, report_of
+from comitia.bft.record_report import AWAITS_CODE, Decision, RecordReport, report_of
 from comitia.kernel import NodeId, Request, replace
 from comitia.machines.state_machine import StateMachine
 from comitia.node.application_interface import HostAPI
@@ -62,7 +62,7 @@ class RecordKeeper(Agreement):
                 raise ValueError(f"the code {change.code} is not approved: {objection}")
             if record is None and not change.code:
                 if self._runner.awaits_code:  # later owners would propose another record
-                    raise ValueError("the replicas have not agreed on their code yet; try again")
+                    raise ValueError(AWAITS_CODE)
                 change = replace(change, code=self._runner.code_in_force)
             for each in change.add:
                 _check_certificate(each)

@@ -9,6 +9,8 @@ from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.messages import Wish, digest
 from comitia.protocols.pbft.record import NAME_BYTES, Change, ClusterRecord, Participant, label
 
+AWAITS_CODE = "the replicas have not agreed on their code yet: see `comitia status`"
+
 
 class OpenProposal(Record, array_like=False):
     """A proposal that some owners have approved, and that has not taken effect."""

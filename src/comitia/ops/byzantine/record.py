@@ -6,21 +6,25 @@ with that replica's private key.  All of them raise OperationError.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import msgspec
 
-from comitia.bft.record_report import Decision, RecordReport
+from comitia.bft.record_report import AWAITS_CODE, Decision, RecordReport
 from comitia.clients.admin import call, status_of
 from comitia.clients.untrusted import printable
 from comitia.kernel import NodeId
 from comitia.node.admin.owner_consent import SignedDecision
 from comitia.node.tls.key_exchange import read_exported
 from comitia.node.tls.keyring import Keyring, KeysError, name_of, public_in
-from comitia.ops.admin_requests import request_change
+from comitia.ops.admin_requests import ChangeRejected, request_change
 from comitia.ops.errors import OperationError
 from comitia.protocols.pbft.record import Change, Participant
+
+START_S, POLL_S = 10.0, 0.2
+"""An adoption waits this long for the object of a cluster that has just started."""
 
 
 class _Answer(msgspec.Struct):
@@ -82,7 +86,15 @@ def adopt(node: str, keys: Path, code: str = "") -> RecordReport:
     if missing := [name_of(id) for id in replicas if id not in keyring.certificates]:
         raise OperationError(f"{keys} has no certificate of {', '.join(missing)}")
     certificates = {id: der for id, der in keyring.certificates.items() if id < 0 or id in replicas}
-    return _decide(node, keys, Decision(Change(_participants(certificates, {}), code=code)))
+    decision = Decision(Change(_participants(certificates, {}), code=code))
+    deadline_s = time.monotonic() + START_S
+    while True:
+        try:
+            return _decide(node, keys, decision)
+        except ChangeRejected as rejection:
+            if AWAITS_CODE not in str(rejection) or time.monotonic() > deadline_s:
+                raise
+        time.sleep(POLL_S)
 
 
 def approve(node: str, keys: Path, change: Change | str) -> RecordReport:
