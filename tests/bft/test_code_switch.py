@@ -16,7 +16,12 @@ from comitia.bft.objects.code import CodeDirectory, CodeStore
 from comitia.bft.objects.honest_differences import HonestDifferences
 from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine, vote_for
 from comitia.bft.objects.program import _imports, program_of
+from comitia.bft.objects.service import ObjectService
+from comitia.bft.record_keeper import RecordKeeper
+from comitia.bft.record_report import Decision
+from comitia.bft.replica_redis import SimpleRedis
 from comitia.node.application_interface import UnsavableState
+from comitia.protocols.pbft.record import Change
 
 pytestmark = pytest.mark.heavy
 
@@ -337,6 +342,17 @@ def test_a_replica_that_ran_out_of_stack_is_not_compared_until_it_is_certified(i
     differences = HonestDifferences(machine)  # a restart, from a snapshot that a liar has signed
     assert format_with(7, (1, 2)) != usual
     assert format_with(7, (1, 2, 3)) == usual
+
+
+def test_no_owner_adopts_a_record_without_the_code_that_later_owners_would_name(install):
+    app = install(FIRST)
+    service = ObjectService(SimpleRedis(), app.App, "index", 1000)
+    keeper = RecordKeeper(None, SimpleNamespace(record=None), SimpleNamespace(level=5), service)
+    adoption = encode(Decision(Change()))
+    with pytest.raises(ValueError, match="not agreed on their code"):
+        keeper.request_for(adoption)
+    vote(service._object, app, (1, 2, 3), service._object.initial)
+    assert keeper.request_for(adoption)(1).change.code == app.digest
 
 
 def test_code_that_cannot_be_imported_twice_runs_as_under_released_versions(install, monkeypatch):
