@@ -36,7 +36,12 @@ from comitia.bft.objects.client import ClientCodec, interpret
 from comitia.bft.objects.impure_calls import impure_calls
 from comitia.bft.objects.machine import BftObjectMachine, OpaqueObjectMachine
 from comitia.bft.reply_quorum import ReplyQuorum
-from comitia.embedded.serialization import repetitions, set_order
+from comitia.embedded.serialization import (
+    SerializationError,
+    TooManyEntries,
+    repetitions,
+    set_order,
+)
 from comitia.embedded.serialization.layout import PIECES
 from comitia.kernel import DecodeError
 from comitia.node.application_interface import UnsavableState
@@ -157,6 +162,7 @@ REPETITIVE = {
     "records": lambda: [Block(TEXT, number) for number in range(1000)],
     "deques": lambda: [deque([TEXT]) for _ in range(1000)],
     "errors": lambda: [ValueError(TEXT) for _ in range(1000)],
+    "beside a tie in a set": lambda: [{Ticket("a"), Ticket("a")}, [TEXT] * 1000],
     "numbers": lambda: [1 << (1 << 22)] * 1000,
 }
 
@@ -183,9 +189,19 @@ def test_a_constant_tuple_and_a_text_in_equal_records_may_occur_at_will(monkeypa
     monkeypatch.setattr(repetitions, "MAX_REPEATED_ENTRIES", 10)
     monkeypatch.setattr(repetitions, "MAX_BYTES", 5 << 20)
     one, other = started(), started()
-    one.object.kept = [("a", "b")] * 100 + [Block(TEXT) for _ in range(100)]
+    one.object.kept = [1 << 70] + [("a", "b")] * 100 + [Block(TEXT) for _ in range(100)]
     other.restore(one.snapshot_without_fork())
     assert other.object.kept == one.object.kept
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_an_audit_ends_alike_whether_it_meets_the_large_or_the_unsavable_value_first(step):
+    machine = started()
+    machine.object.kept = [[*range(1000)], {}.keys()][::step]
+    with pytest.raises(TooManyEntries):
+        machine.code.serializer.save(machine.object, 500)
+    with pytest.raises(SerializationError):
+        machine.code.serializer.save(machine.object, 5000)
 
 
 def test_a_set_is_not_sorted_by_bytes_that_repeat_a_large_shared_part(monkeypatch):
@@ -195,6 +211,7 @@ def test_a_set_is_not_sorted_by_bytes_that_repeat_a_large_shared_part(monkeypatc
     other.restore(one.snapshot())
     assert other.object.kept == one.object.kept and one.digest() == other.digest()
     assert list(one.snapshot())[1].startswith(bytes([0x92, PIECES]))
+    assert one.code.released_serializer.save(one.object)
 
 
 def test_a_snapshot_merges_only_the_frozen_records_that_nothing_tells_apart():

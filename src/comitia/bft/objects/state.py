@@ -14,6 +14,7 @@ import msgspec
 from comitia.bft.objects.instances import SortedFrozenset, SortedSet
 from comitia.bft.objects.recursion import stack_budget
 from comitia.embedded.serialization import SerializationError, Serializer, TooManyEntries
+from comitia.embedded.serialization.encoder import EntryCounter, Options
 from comitia.embedded.serialization.layout import PIECES
 from comitia.embedded.serialization.repetitions import MAX_BYTES as MAX_STATE_BYTES
 from comitia.embedded.serialization.value_types import ReleasedTypes
@@ -38,8 +39,19 @@ class StateSerializer(Serializer):
         self._names = {kind: name for name, kind in self._classes.items()}
 
     def save(self, instance: Any, entries: float = math.inf) -> bytes:
-        """Return the bytes of the object.  Raises SerializationError and TooManyEntries."""
-        return self._save(partial(self.pack, instance, entries))
+        """Return the bytes of the object.  Raises SerializationError and TooManyEntries.
+
+        If both apply, it is the latter, whichever the order of a set lets the encoder meet first.
+        """
+        try:
+            return self._save(partial(self.pack, instance, entries))
+        except SerializationError:
+            if entries < math.inf:
+                options = Options(entries, by_value=True, in_pieces=True, for_signing=True)
+                counter = EntryCounter(self, options._replace(bounded=True), list)
+                with stack_budget(SAVE_FRAMES):
+                    counter.encode(instance)
+            raise
 
     def save_checked(self, instance: Any, entries: float = math.inf) -> bytes:
         """Like `save`, for a snapshot: see `Serializer.pack_checked`."""

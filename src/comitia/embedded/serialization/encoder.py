@@ -134,12 +134,9 @@ class Encoder:
     def _node(self, value: Any) -> Any:
         kind: Any = type(value)
         if kind is tuple or kind is frozenset:
-            node: Any = (
-                (TUPLE, self._each(value)) if kind is tuple else (FROZEN, self._elements(value))
-            )
-            if self._repetitions is not None:  # the nodes of a nested value are still missing
-                self._repetitions.add_tuple(value, is_flat=bool(node[1]) or not value)
-            return node
+            if self._repetitions is not None:
+                self._repetitions.add_tuple(value)
+            return (TUPLE, self._each(value)) if kind is tuple else (FROZEN, self._elements(value))
         if kind in SCALARS:
             node = _scalar(value)
             if kind is int and node is not value:
@@ -360,6 +357,18 @@ class Encoder:
             sets = {name: {field for field in each if field in kept} for name, each in sets.items()}
             return {**state, **sets, "__dict__": kept}
         return self._kept(value, state)
+
+
+class EntryCounter(Encoder):
+    """Only counts entries, and passes over values that cannot be written."""
+
+    def _node(self, value: Any) -> Any:
+        try:
+            return super()._node(value)
+        except (TooManyEntries, MemoryError):
+            raise
+        except Exception:  # noqa: BLE001 - the caller has such an error already
+            return None
 
 
 def _scalar(value: Any) -> Any:

@@ -29,6 +29,8 @@ from comitia.embedded.serialization.reduction import (
     reduce,
 )
 
+LONG_TEXT = 256
+
 Edges = list[list[tuple[int, int]]]
 """For each vertex: its neighbours in both directions, each with the label of that edge."""
 
@@ -42,6 +44,7 @@ class GraphRanks:
         self._objects: list[Any] = []
         self._vertices: dict[int, int] = {}  # by id
         self._edges: Edges = []
+        self._long_texts: dict[int, tuple[Any, str]] = {}  # by id: a value, and its text
         self._vertex(root)
         labels = [self._describe(*each) for each in enumerate(self._objects)]  # the list grows
         self._ranks = _Partition(labels, self._edges).ranks()
@@ -65,7 +68,12 @@ class GraphRanks:
         """Return a text that identifies `value`, or None if it is a vertex."""
         kind: Any = type(value)
         if kind in SCALARS:
-            return hex(value) if kind is int else ascii(value)
+            if id(value) in self._long_texts:  # it may occur many times
+                return self._long_texts[id(value)][1]
+            text = hex(value) if kind is int else ascii(value)
+            if len(text) > LONG_TEXT:
+                self._long_texts[id(value)] = value, text
+            return text
         if isinstance(value, type):
             return f"class {self._classes.name(value)}"
         if not is_atom(kind):

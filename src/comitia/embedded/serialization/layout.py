@@ -55,6 +55,7 @@ class Classes(Protocol):
     """The classes that the bytes may name; `Serializer` documents the methods."""
 
     types: ValueTypes
+    bounded: bool
     sorts_all_sets: bool
 
     def name(self, kind: type) -> str: ...

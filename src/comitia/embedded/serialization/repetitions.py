@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable
 from typing import Any
 
 from comitia.embedded.serialization.errors import SerializationError
+from comitia.embedded.serialization.layout import SCALARS
 
 MAX_BYTES = 1 << 30
 BYTES_PER_ENTRY = 1024
@@ -45,9 +46,9 @@ class Repetitions:
                 f"its texts exceed {MAX_BYTES:,} bytes, since each occurrence is written in full"
             )
 
-    def add_tuple(self, value: Collection[Any], is_flat: bool) -> None:
+    def add_tuple(self, value: Collection[Any]) -> None:
         """Count an occurrence of a tuple or frozenset."""
-        if is_flat and len(value) <= SHORT_TUPLE:
+        if len(value) <= SHORT_TUPLE and SCALARS.issuperset(map(type, value)):
             return
         if id(value) not in self._written:
             self._written[id(value)] = value

@@ -69,7 +69,7 @@ class SetOrder:
             for each in elements:
                 key = keys[id(each)] = bytes_of(self, each)
                 size += len(key)
-                if size > MAX_KEY_BYTES:
+                if size > MAX_KEY_BYTES and self._classes.bounded:
                     raise NeedsPieces
         finally:
             nesting = self._open.pop(id(elements)) + 1
