@@ -76,6 +76,7 @@ SPACES = {
 }
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SPACES)
 def test_a_system_gives_the_report_of_one_process(name, divided, tmp_path):
@@ -331,6 +332,7 @@ def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypa
     assert (report.outcome, "needs `ends`" in report.cut) == ("cut", True)
 
 
+@pytest.mark.campaign
 @pytest.mark.heavy
 def test_a_folder_with_a_damaged_level_or_another_model_is_refused(tmp_path):
     campaigns.search(partial(grid, 3), tmp_path, Limits(depth=3))

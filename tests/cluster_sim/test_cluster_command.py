@@ -55,6 +55,7 @@ def test_a_campaign_resumes_where_it_has_ended(tmp_path) -> None:
     assert sim(f"{words} --seeds 2 --seconds 3").exit_code == 2
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_a_failing_seed_is_shrunk_and_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal, "_sync", lambda fd: None)

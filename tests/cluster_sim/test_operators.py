@@ -59,6 +59,7 @@ def plan_of(seed: int):
     return draw_plan(seed, ClusterSettings(operators=True))
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize("defect", DEFECTS, ids=str)
 def test_random_seeds_find_a_released_fault(defect: Defect, monkeypatch) -> None:

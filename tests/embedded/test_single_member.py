@@ -365,6 +365,7 @@ stock.of("chair", 1)
 """
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_mypy_knows_the_types_and_refuses_wrong_calls(tmp_path):
     pytest.importorskip("mypy")

@@ -21,6 +21,7 @@ def test_after_the_lesson_the_old_primary_rejoins_and_writes_continue():
     assert all([each.value for each in run.nodes[id].log] == [b"x=1", b"x=2"] for id in (1, 2, 3))
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_random_faults_lose_a_write_only_without_the_rule():
     settings = Settings(faults=SEARCH_FAULTS, nodes=4, steps=1500, liveness=False)

@@ -134,6 +134,7 @@ MUTANTS = [
 ]
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize(("broken", "bounds"), MUTANTS)
 def test_every_mutant_is_caught(broken, bounds):

@@ -126,6 +126,7 @@ def test_several_founders_stop_and_are_replaced(tmp_path):
             await_value(cluster, id, b"first")
 
 
+@pytest.mark.campaign
 def test_a_founder_that_may_not_bootstrap_waits_for_its_replacement(tmp_path, monkeypatch):
     with grown(tmp_path) as cluster:
         assert "bootstrap a second cluster" in comitia("doctor", *at(cluster, 1), code=1)

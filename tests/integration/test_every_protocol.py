@@ -44,6 +44,7 @@ def metrics(cluster: LocalCluster, id: int) -> dict[str, float]:
     return {name: float(value) for name, value in pairs}
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @on_a_cluster_of_every_log
 @pytest.mark.usefixtures("steady")

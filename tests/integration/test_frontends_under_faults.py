@@ -29,7 +29,7 @@ def come_through(service: str, fault: str, data: Path) -> None:
     assert report["faults"] and report["answered"] and report["holders"]
 
 
-@pytest.mark.variants_in_ci("etcd")
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize("service", SERVICES)
 def test_a_service_comes_through_a_few_faults(service: str, tmp_path: Path) -> None:

@@ -49,6 +49,7 @@ def test_a_leader_whose_files_can_grow_no_more_makes_room_for_another_and_comes_
         cluster.assert_equal_replicas()
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.usefixtures("patience")
 def test_nodes_whose_folders_were_removed_take_no_more_writes_and_can_be_backed_up(

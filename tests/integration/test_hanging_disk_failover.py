@@ -42,7 +42,7 @@ def asked(cluster: Cluster, id: int, path: str) -> tuple[int, str]:
     return code, str(answer)
 
 
-@pytest.mark.variants_in_ci("raft")
+@pytest.mark.campaign
 @pytest.mark.slow
 @every_log
 def test_a_leader_whose_disk_hangs_answers_operators_and_another_leads(

@@ -10,6 +10,7 @@ from processes import Cluster, serving
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("steady")]
 
 
+@pytest.mark.campaign
 def test_the_leader_stays_in_office_while_it_sorts(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 3)
     with serving(cluster):

@@ -212,7 +212,7 @@ def test_a_replica_that_was_away_for_long_is_sent_the_state(tmp_path: Path) -> N
         cluster.assert_equal_replicas()
 
 
-@pytest.mark.variants_in_ci("macs")
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_a_replica_that_lost_its_disk_takes_part_again(tmp_path: Path, authenticator: str) -> None:
@@ -233,6 +233,7 @@ def test_a_replica_that_lost_its_disk_takes_part_again(tmp_path: Path, authentic
         cluster.assert_equal_replicas()
 
 
+@pytest.mark.campaign
 @pytest.mark.slow
 def test_up_serves_clients_by_a_gateway_and_no_replica_writes_by_itself(tmp_path: Path) -> None:
     port = first_port()

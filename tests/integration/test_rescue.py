@@ -76,7 +76,7 @@ def answer(at: Ports) -> str:
         return str(error)
 
 
-@pytest.mark.variants_in_ci("zab")
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", [*LOGS, *REGISTERS])
 def test_nodes_that_come_back_beside_the_rescued_cluster_serve_nobody(

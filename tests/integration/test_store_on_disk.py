@@ -118,6 +118,7 @@ def test_kills_a_damaged_table_and_a_replaced_member_lose_nothing(tmp_path: Path
         cluster.assert_equal_replicas()
 
 
+@pytest.mark.campaign
 @pytest.mark.usefixtures("steady")
 def test_neither_a_slow_miss_nor_a_slow_checkpoint_causes_an_election(tmp_path: Path) -> None:
     cluster = cluster_at(tmp_path, 3, store="disk")

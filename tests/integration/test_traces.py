@@ -18,7 +18,7 @@ def steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     return folder
 
 
-@pytest.mark.variants_in_ci("raft")
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", servable_protocols())
 def test_the_steps_of_nodes_that_are_killed_under_load_are_allowed(tmp_path, steps, protocol):

@@ -180,6 +180,7 @@ def test_a_transaction_whose_response_would_end_every_member_fails_alone(tmp_pat
         assert request_at(cluster, REDIS, [1], "get", KEY) == RIGHT
 
 
+@pytest.mark.campaign
 def test_a_rescue_passes_a_failing_command_only_as_the_operator_has_decided(tmp_path, monkeypatch):
     monkeypatch.setenv("NO_CHECKPOINTS", "1")  # the skip stays in the log
     with running(tmp_path / "old", 1) as cluster:

@@ -277,7 +277,7 @@ def assert_cluster_alike(peer: Peer, cluster: LocalCluster, count: int, seed: in
     leader.close()
 
 
-@pytest.mark.variants_in_ci(1)
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.usefixtures("patience")
 @pytest.mark.parametrize("seed", [1, 2])

@@ -14,7 +14,7 @@ from comitia.system.ports import free_block
 SERVER = str(Path(__file__).with_name("changing_server.py"))
 
 
-@pytest.mark.variants_in_ci("redis", "sql")
+@pytest.mark.campaign
 @pytest.mark.slow
 @pytest.mark.usefixtures("steady")
 @pytest.mark.parametrize("name", CASES)
