@@ -81,5 +81,5 @@ def build_id() -> str:
 
 
 def full_version(version: str, build: str) -> str:
-    """Return a local version as in PEP 440, such as `0.3.0+1a2b3c4d`; `build` may be empty."""
+    """Return a local version as in PEP 440, such as `1.0.0+1a2b3c4d`; `build` may be empty."""
     return f"{version}+{build}" if build else version
