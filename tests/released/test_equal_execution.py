@@ -13,7 +13,7 @@ from later_payloads import PAYLOADS
 from test_released import extract
 
 ROOT = Path(__file__).parents[2]
-RELEASES = {"922c7a3": 1, "16cc166": 4}
+RELEASES = {"922c7a3": 1, "16cc166": 4, "39321dc": 5}
 """The feature level of each."""
 
 SCRIPTS = """
@@ -68,7 +68,7 @@ print(machine.digest().hex())
 """
 
 
-@pytest.mark.variants_in_ci("16cc166")
+@pytest.mark.variants_in_ci("39321dc")
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_members_of_two_versions_agree_on_every_reply_and_state(

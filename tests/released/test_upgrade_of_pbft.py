@@ -10,6 +10,7 @@ from test_rolling_upgrade import program_of
 from timeouts import wait
 
 from comitia.clients.admin import call
+from comitia.machines.cluster_state import LEVEL
 from comitia.ops.byzantine.record import adopt, read_record
 from comitia.ops.errors import OperationError
 from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
@@ -71,6 +72,6 @@ def test_conditional_writes_wait_for_the_last_replica_and_no_older_one_replays_t
         cluster.programs[4] = older
         cluster.start(4)
         assert cluster.processes[4].wait(60)
-        assert "level 5" in cluster.tail(4, 20)
+        assert f"level {LEVEL}" in cluster.tail(4, 20)
     finally:
         cluster.stop()

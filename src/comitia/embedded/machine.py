@@ -72,6 +72,8 @@ NOT_EXECUTED = b"?"
 """The prefix of the reply to a command that was not executed; the reason follows it."""
 NO_UPGRADE = b"-"
 """The signature in a LEVEL command whose proposer's class has no `upgrade`."""
+FIRST_FEATURE_LEVEL = 5
+"""The feature level of an object that has recorded none, as in all releases up to that level."""
 
 
 class OutdatedCode(Error, ValueError):
@@ -117,6 +119,8 @@ class ObjectMachine:
         """The version whose methods may be called; 0 before the first command."""
         self.shape = 0
         """The version whose code made the present object."""
+        self.feature_level = FIRST_FEATURE_LEVEL
+        """The feature level of Comitia whose formats and rules all members use."""
         self.time_ms = 0
         self._number = 0  # the number of commands so far
         self.code = CodeCheck(self.kind)
