@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import urllib.request
@@ -184,3 +185,34 @@ def test_the_password_is_changed_as_the_page_says_and_nobody_is_locked_out(shell
     assert new != old
     wait(lambda: accepted(old) == 0, "nodes that refuse the old password")
     assert accepted(new) == 3
+
+
+@pytest.mark.slow
+def test_the_authority_is_changed_as_the_page_says_and_the_cluster_stays_healthy(
+    shell: Shell,
+) -> None:
+    certificates = shell.folder / "certs"
+    old = (certificates / "ca.crt").read_text()
+    (trust_both,), (install,), (remove,) = (
+        blocks(f"authority: {step}")
+        for step in ("trust both", "new certificates", "remove the old")
+    )
+
+    def is_healthy() -> bool:
+        return "HEALTHY" in shell.type("comitia status", code=None)
+
+    def shows_its_new_certificate(id: int) -> bool:
+        shown = ssl.get_server_certificate((HOSTS[id - 1], shell.ports["7001"]))
+        return shown == (certificates / f"n{id}" / "tls.crt").read_text()
+
+    shell.type(trust_both)
+    new = (shell.folder / "next" / "ca.crt").read_text()
+    assert (certificates / "n2" / "ca.crt").read_text() == old + new
+    shell.type(install)
+    wait(lambda: all(map(shows_its_new_certificate, (1, 2, 3))), "the new certificates")
+    wait(is_healthy, "a healthy cluster with both authorities")
+    shell.type(remove)
+    assert {(certificates / each / "ca.crt").read_text() for each in (".", "n1", "n3")} == {new}
+    shell.type("comitia tls init certs")  # the new key has come along
+    wait(lambda: all(map(shows_its_new_certificate, (1, 2, 3))), "renewed certificates")
+    wait(is_healthy, "a healthy cluster with the new authority")

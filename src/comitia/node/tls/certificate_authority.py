@@ -47,14 +47,14 @@ class CertificateAuthority:
             self._create(key_path, certificate_path)
         try:
             private_key = serialization.load_pem_private_key(key_path.read_bytes(), password=None)
-            self._certificate = x509.load_pem_x509_certificate(certificate_path.read_bytes())
+            self._trusted = x509.load_pem_x509_certificates(certificate_path.read_bytes())
         except (ValueError, TypeError) as error:
             raise CertificateError(f"{directory}: no authority: {error}") from error
         if not isinstance(private_key, ec.EllipticCurvePrivateKey):
             raise CertificateError(
                 f"{key_path}: want a key of an elliptic curve, as tls init makes it"
             )
-        self._key = private_key
+        self._key, self._certificate = private_key, self._trusted[0]
 
     def _create(self, key_path: Path, certificate_path: Path) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
@@ -129,7 +129,8 @@ class CertificateAuthority:
         certificate = builder.sign(self._key, hashes.SHA256())
         folder = self._directory / name
         folder.mkdir(mode=0o700, exist_ok=True)
-        write_atomically(folder / AUTHORITY, _certificate_pem(self._certificate), 0o644)
+        trusted = "".join(map(_certificate_pem, self._trusted))  # two, while the authority changes
+        write_atomically(folder / AUTHORITY, trusted, 0o644)
         write_atomically(folder / KEY, _private_key_pem(private_key), 0o600)
         write_atomically(folder / CERTIFICATE, _certificate_pem(certificate), 0o644)
 
