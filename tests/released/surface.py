@@ -62,12 +62,13 @@ def of_call(path: str, thing: Any) -> Iterator[str]:
 
 
 def of_packages() -> Iterator[str]:
-    for info in pkgutil.walk_packages(comitia.__path__, "comitia."):
-        if info.name.startswith(("comitia.cli", "comitia.__main__")):
+    inner = (info.name for info in pkgutil.walk_packages(comitia.__path__, "comitia."))
+    for path in ("comitia", *inner):
+        if path.startswith(("comitia.cli", "comitia.__main__")):
             continue
-        module = importlib.import_module(info.name)
+        module = importlib.import_module(path)
         for name in getattr(module, "__all__", ()):
-            yield from of_export(f"{info.name}.{name}", getattr(module, name))
+            yield from of_export(f"{path}.{name}", getattr(module, name))
 
 
 def of_export(path: str, thing: object) -> Iterator[str]:

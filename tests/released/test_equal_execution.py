@@ -4,17 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import tarfile
-from io import BytesIO
 from pathlib import Path
 
 import pytest
 from later_payloads import PAYLOADS
-from test_released import extract
-
-ROOT = Path(__file__).parents[2]
-RELEASES = {"922c7a3": 1, "16cc166": 4, "39321dc": 5}
-"""The feature level of each."""
+from releases import NEWEST, RELEASES, ROOT, releases_since, source_of
 
 SCRIPTS = """
 return cjson.encode({a = {1, 2, {b = 'x/y'}}, c = 1.5})
@@ -68,17 +62,12 @@ print(machine.digest().hex())
 """
 
 
-@pytest.mark.variants_in_ci("39321dc")
+@pytest.mark.variants_in_ci(NEWEST)
 @pytest.mark.slow
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", releases_since("922c7a3"))
 def test_members_of_two_versions_agree_on_every_reply_and_state(
     release: str, tmp_path: Path
 ) -> None:
-    archive = subprocess.run(["git", "archive", release, "src"], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"the history of this copy does not reach back to {release}")
-    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
-        extract(tar, tmp_path)
     said = [
         subprocess.run(
             [
@@ -87,7 +76,7 @@ def test_members_of_two_versions_agree_on_every_reply_and_state(
                 EXECUTE,
                 source,
                 ROOT / "src/comitia/torture/redis",
-                str(RELEASES[release]),
+                str(RELEASES[release].feature_level),
                 SCRIPTS,
                 *(payload.hex() for payload in PAYLOADS.values()),
             ],
@@ -96,7 +85,7 @@ def test_members_of_two_versions_agree_on_every_reply_and_state(
             check=True,
             env={"PYTHONHASHSEED": "1"},
         ).stdout
-        for source in (tmp_path / "src", ROOT / "src")
+        for source in (source_of(release, tmp_path), ROOT / "src")
     ]
     assert said[0].count("takes too long") == 4
     assert said[0] == said[1]

@@ -11,11 +11,9 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
-from test_released import VERSIONS
+from releases import git
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
-
-ROOT = Path(__file__).parents[2]
 
 
 def run(program: str, directory: Path | None = None) -> None:
@@ -26,13 +24,11 @@ def run(program: str, directory: Path | None = None) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", sorted({*VERSIONS, "922c7a3", "1dfa304"}))
+@pytest.mark.parametrize("commit", ["ba993eb", "922c7a3", "1dfa304"])
 def test_every_module_of_a_released_version_can_be_imported(commit: str) -> None:
-    command = ["git", "ls-tree", "-r", "--name-only", f"{commit}:src"]
-    files = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    if files.returncode:
-        pytest.skip(f"the history of this copy does not reach back to {commit}")
-    paths = [path for path in files.stdout.split() if path.endswith(".py")]
+    """These did not say which modules are internal; docs/stability.md has done so since."""
+    files = git("ls-tree", "-r", "--name-only", f"{commit}:src", needs=commit).decode()
+    paths = [path for path in files.split() if path.endswith(".py")]
     assert paths
     for path in paths:
         if not path.endswith("__main__.py"):

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 import redis
+from releases import NEWEST, extract, source_of
 from surface import is_python_s, of_aliases, of_metrics, surface
 
 from comitia.ops.local_cluster import LocalCluster, Ports
@@ -25,11 +26,6 @@ pytestmark = pytest.mark.usefixtures("patience")
 HERE = Path(__file__).parent
 VERSIONS = [path.name.partition(".")[0] for path in sorted(HERE.glob("*.tar.xz"))]
 DATA = ["raft", "multipaxos", "viewstamped", "zab", "caspaxos", "abd", "restored"]
-
-
-def extract(tar: tarfile.TarFile, directory: Path) -> None:
-    tar.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
-    tar.extractall(directory)
 
 
 @pytest.fixture(scope="module", params=VERSIONS)
@@ -103,7 +99,21 @@ def test_a_backup_of_a_released_version_is_restored(released: Path, tmp_path: Pa
 @pytest.mark.heavy
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_programs_written_against_a_released_version_find_all_they_used(released: Path) -> None:
-    now, then = surface(), set((released / "surface.txt").read_text().splitlines())
+    assert_still_offered(set((released / "surface.txt").read_text().splitlines()))
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_programs_written_against_the_newest_release_find_all_they_used(tmp_path: Path) -> None:
+    program = "import surface; print(*surface.surface(), sep='\\n')"
+    places = {"PYTHONPATH": f"{source_of(NEWEST, tmp_path)}:{HERE}"}
+    then = subprocess.check_output([sys.executable, "-c", program], env=places, text=True)
+    assert "comitia.open" in then
+    assert_still_offered(set(then.splitlines()))
+
+
+def assert_still_offered(then: set[str]) -> None:
+    now = surface()
     now |= set(of_aliases(then - now))
     offered = {line for line in then if not line.startswith(("!", "metric "))}
     gone = sorted(line for line in offered - now if not is_python_s(line))

@@ -2,32 +2,17 @@
 
 from __future__ import annotations
 
-import subprocess
-import tarfile
 from collections.abc import Callable
-from io import BytesIO
 from pathlib import Path
 
 import pytest
 import redis
-from test_released import VERSIONS, extract
+from releases import program_of
+from test_released import VERSIONS
 from timeouts import wait
 
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports
-
-ROOT = Path(__file__).parents[2]
-OLD = "import sys; sys.path.insert(0, {!r}); from comitia.cli import main; main()"
-
-
-def program_of(commit: str, folder: Path) -> tuple[str, ...]:
-    """Return the command of a released version, which is unpacked into `folder`."""
-    archive = subprocess.run(["git", "archive", commit, "src"], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"the history of this copy does not reach back to {commit}")
-    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
-        extract(tar, folder / "old")
-    return "-c", OLD.format(str(folder / "old" / "src"))
 
 
 @pytest.fixture(params=VERSIONS)

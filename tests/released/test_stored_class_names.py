@@ -5,18 +5,15 @@ from __future__ import annotations
 import pkgutil
 import subprocess
 import sys
-import tarfile
 import warnings
-from io import BytesIO
 from pathlib import Path
 
 import pytest
-from test_released import extract
+from releases import ROOT, source_of
 
 from comitia._deprecated.stored_names import CURRENT_NAMES
 from comitia.embedded.serialization import Serializer
 
-ROOT = Path(__file__).parents[2]
 RELEASE = "1dfa304"
 
 PACK = """
@@ -48,11 +45,6 @@ def test_a_moved_class_is_written_and_read_under_its_released_name(stored: str) 
 
 @pytest.mark.slow
 def test_both_versions_write_holders_and_exceptions_as_the_same_bytes(tmp_path: Path) -> None:
-    archive = subprocess.run(["git", "archive", RELEASE, "src"], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"the history of this copy does not reach back to {RELEASE}")
-    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
-        extract(tar, tmp_path)
     old, new = (
         subprocess.run(
             [sys.executable, "-c", PACK, source, *CURRENT_NAMES],
@@ -60,6 +52,6 @@ def test_both_versions_write_holders_and_exceptions_as_the_same_bytes(tmp_path: 
             check=True,
             env={},
         ).stdout
-        for source in (tmp_path / "src", ROOT / "src")
+        for source in (source_of(RELEASE, tmp_path), ROOT / "src")
     )
     assert old == new

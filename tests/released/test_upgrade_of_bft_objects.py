@@ -7,7 +7,7 @@ import sys
 
 import pytest
 from click.testing import CliRunner
-from test_rolling_upgrade import program_of
+from releases import program_of
 from timeouts import wait
 
 import comitia

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 import redis
-from test_rolling_upgrade import program_of
+from releases import program_of
 from timeouts import wait
 
 from comitia.clients.admin import call

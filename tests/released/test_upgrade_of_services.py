@@ -10,15 +10,12 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
-from test_rolling_upgrade import program_of
+from releases import NEWEST, program_of, releases_since
 from timeouts import wait
 
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
-
-RELEASES = ["1dfa304", pytest.param("16cc166", marks=pytest.mark.campaign)]
-"""The released commits that serve both."""
 
 
 def etcd(port: int, path: str, **request: object) -> dict:
@@ -30,7 +27,8 @@ def etcd(port: int, path: str, **request: object) -> dict:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("patience")
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.variants_in_ci(NEWEST)
+@pytest.mark.parametrize("release", releases_since("1dfa304"))  # the first that serves both
 def test_members_of_two_versions_stay_equal_and_lose_nothing(release: str, tmp_path: Path) -> None:
     cluster = LocalCluster(tmp_path, Ports.free(3))
     cluster.doors = {door: free_block(range(3)) for door in ("zookeeper", "etcd")}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from couch_cluster import CONFIG, Client
 from couch_views import VIEW, define, pairs, store
-from test_rolling_upgrade import program_of
+from releases import program_of
 from timeouts import wait
 
 from comitia.clients.admin import call

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
+from releases import program_of
 from sql_members import PATIENT, SqlMembers, execute, sql_members, writing
-from test_rolling_upgrade import program_of
 from timeouts import wait
 
 import comitia.sqlite

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 from changed_data import CASES, request_at
-from test_rolling_upgrade import program_of
+from releases import program_of
 from timeouts import wait
 
 from comitia.clients.admin import call

@@ -39,7 +39,8 @@ def test_a_hint_names_this_interpreter_and_the_dependencies(extra, pip, program,
 def test_no_page_or_message_asks_for_an_extra_by_the_name_of_the_project():
     patterns = "*.md", "docs/**/*.md", "src/**/*.py", "benchmarks/*.py", "examples/**/*.py"
     files = [file for pattern in patterns for file in ROOT.glob(pattern)]
-    assert [file for file in files if b"comitia[" in file.read_bytes()] == []
+    from_an_index = re.compile(rb"comitia\[(?![\w,]+\] @ )")
+    assert [file for file in files if from_an_index.search(file.read_bytes())] == []
 
 
 def test_pbft_needs_no_extra():

@@ -1,0 +1,64 @@
+"""The released commits, and their code, which tests take from git's history."""
+
+from __future__ import annotations
+
+import subprocess
+import tarfile
+from io import BytesIO
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+
+class Release(NamedTuple):
+    version: str
+    feature_level: int
+
+
+RELEASES = {
+    "ba993eb": Release("0.1.0", 0),
+    "922c7a3": Release("0.2.0.dev0", 1),
+    "1dfa304": Release("0.2.0.dev0", 2),
+    "8236f36": Release("0.3.0.dev0", 3),
+    "16cc166": Release("0.3.0.dev0", 4),
+    "39321dc": Release("0.3.0.dev0", 5),
+}
+"""By commit, oldest first."""
+NEWEST = list(RELEASES)[-1]
+
+
+def releases_since(first: str) -> list[str]:
+    commits = list(RELEASES)
+    return commits[commits.index(first) :]
+
+
+def git(*arguments: str, needs: str = "HEAD") -> bytes:
+    """Return git's output; skip the test if this copy lacks the commit that it `needs`."""
+    try:
+        probe = subprocess.run(["git", "cat-file", "-e", needs], cwd=ROOT, capture_output=True)
+    except FileNotFoundError:
+        pytest.skip("needs git, which is not installed")
+    if probe.returncode:
+        pytest.skip(f"the history of this copy does not reach back to {needs}")
+    return subprocess.check_output(["git", *arguments], cwd=ROOT)
+
+
+def extract(tar: tarfile.TarFile, directory: Path) -> None:
+    tar.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+    tar.extractall(directory)
+
+
+def source_of(commit: str, folder: Path) -> Path:
+    """Unpack the package of a released version into `folder`; return its place for `sys.path`."""
+    with tarfile.open(fileobj=BytesIO(git("archive", commit, "src", needs=commit))) as tar:
+        extract(tar, folder)
+    return folder / "src"
+
+
+def program_of(commit: str, folder: Path) -> tuple[str, ...]:
+    """Return the arguments with which Python runs the `comitia` of a released version."""
+    source = str(source_of(commit, folder / "old"))
+    return "-c", f"import sys; sys.path.insert(0, {source!r}); from comitia.cli import main; main()"
