@@ -27,8 +27,6 @@ from functools import partial
 from hashlib import blake2b
 from inspect import signature
 from itertools import chain, islice
-from pathlib import PurePath
-from traceback import extract_tb
 from typing import Any
 
 import msgspec
@@ -38,6 +36,7 @@ from comitia.embedded.code_digest import CodeCheck, is_of_earlier_release, signe
 from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
+from comitia.embedded.error_replies import origin_of, pack_error
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.fork_snapshot import run_in_fork
 from comitia.embedded.mutation_check import MutationCheck
@@ -462,20 +461,19 @@ class ObjectMachine:
         self.needs_snapshot = True
 
     def _pack_error(self, method: ReplicatedMethod[..., Any], error: BaseException) -> bytes:
-        if frames := extract_tb(error.__traceback__)[1:]:
-            last = frames[-1]  # the caller's own traceback does not lead there
-            error.add_note(f"in {last.name} ({PurePath(last.filename).name}:{last.lineno})")
-        is_own = isinstance(error, AttributeError) and error.obj is self.object
-        if is_own and (attribute := getattr(error, "name", None)) in self.declared:
-            error.add_note(MISSING_ATTRIBUTE.format(self.kind.__qualname__, attribute))
-        error.__traceback__ = error.__cause__ = error.__context__ = None
+        notes = [origin_of(error)]  # the caller's own traceback does not lead there
+        BaseException.with_traceback(error, None)
+        if (
+            type(error) is AttributeError
+            and error.obj is self.object
+            and error.name in self.declared
+        ):
+            notes.append(MISSING_ATTRIBUTE.format(self.kind.__qualname__, error.name))
         if isinstance(error, SerializationError):
             name = method.function.__qualname__
             error = TypeError(f"{name} was executed, but its result cannot be told: {error}")
-        try:
-            return self.serializer.pack(error)
-        except SerializationError:  # an exception's traceback belongs to this process alone
-            return self.serializer.pack(RuntimeError(f"{type(error).__qualname__}: {error}"))
+            notes = []
+        return pack_error(self.serializer, error, notes)
 
     def read(
         self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None

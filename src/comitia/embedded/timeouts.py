@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ContextDecorator
 from contextvars import ContextVar
 
 TIMEOUT_S = 10.0
@@ -13,19 +12,31 @@ TIMEOUT_S = 10.0
 _until_s: ContextVar[float | None] = ContextVar("comitia_until", default=None)
 
 
-@contextmanager
-def within(seconds: float) -> Iterator[None]:
+class _Deadline(ContextDecorator):
+    """No `contextmanager`, which assigns to a passing exception, and so replaces a frozen one."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+
+    def _recreate_cm(self) -> _Deadline:
+        """Give each call of a decorated function its own token."""
+        return _Deadline(self._seconds)
+
+    def __enter__(self) -> None:
+        until_s, outer_s = time.monotonic() + self._seconds, _until_s.get()
+        self._token = _until_s.set(until_s if outer_s is None else min(until_s, outer_s))
+
+    def __exit__(self, *error: object) -> None:
+        _until_s.reset(self._token)
+
+
+def within(seconds: float) -> _Deadline:
     """Give all calls of replicated objects in this block one deadline, `seconds` from now.
 
     Without it, each call waits for up to 10 s.  A call that times out raises NotExecuted or
     OutcomeUnknown.
     """
-    until_s, outer_s = time.monotonic() + seconds, _until_s.get()
-    token = _until_s.set(until_s if outer_s is None else min(until_s, outer_s))
-    try:
-        yield
-    finally:
-        _until_s.reset(token)
+    return _Deadline(seconds)
 
 
 def left_s() -> float:

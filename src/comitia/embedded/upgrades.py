@@ -7,10 +7,9 @@ and the log stays one that the earlier code can execute.
 from __future__ import annotations
 
 import inspect
-from pathlib import PurePath
-from traceback import extract_tb
 from typing import Any, Protocol
 
+from comitia.embedded.error_replies import origin_of, text_of
 from comitia.embedded.serialization import UNREADABLE, Serializer
 from comitia.errors import Error
 from comitia.system.logging import Logger
@@ -65,10 +64,9 @@ def run_upgrade(instance: Any, old: int) -> str:
         instance.upgrade(old)
     except MemoryError:  # the other members may have enough
         raise
-    except Exception as error:  # noqa: BLE001 - the caller reports it
-        last = extract_tb(error.__traceback__)[-1]
-        where = f"{last.name} ({PurePath(last.filename).name}:{last.lineno})"
-        return f"{type(instance).__qualname__}.upgrade({old}) has raised {error!r} in {where}"
+    except BaseException as error:  # noqa: BLE001 - the caller reports it
+        raised = f"{type(error).__qualname__}({text_of(error)}) {origin_of(error)}"
+        return f"{type(instance).__qualname__}.upgrade({old}) has raised {raised}"
     return ""
 
 

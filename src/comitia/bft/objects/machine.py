@@ -389,7 +389,9 @@ class BftObjectMachine(OpaqueObjectMachine):
     def _call(self, instance: Any, command: Command, caller: str) -> bytes:
         header, method = self.header, self._methods[command[0]]
         with ExecutionContext(header.time_ms, header.number, caller, instance, header.version):
-            return method.call(instance, command[1], command[2], self._on_exhaustion)
+            return method.call(
+                instance, command[1], command[2], self._on_exhaustion, self.feature_level
+            )
 
     def _on_exhaustion(self) -> None:
         """Other replicas may have more memory, or need a frame less for optimised bytecode."""

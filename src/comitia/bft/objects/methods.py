@@ -11,6 +11,9 @@ from comitia.bft.objects.type_check import MethodTypes
 from comitia.bft.objects.values import ValueCodec
 from comitia.embedded.decorators import QueryMethod, replicated_methods
 
+WHOLE_ERRORS_LEVEL = 6
+"""From this feature level on, all replicas encode exceptions whole: see `ValueCodec.pack`."""
+
 
 class Method:
     """One command or query, as one version of the class implements it."""
@@ -37,6 +40,7 @@ class Method:
         packed_args: bytes,
         packed_kwargs: bytes,
         on_exhaustion: Callable[[], None],
+        feature_level: Callable[[], int],
     ) -> bytes:
         """Return the reply; no exception of the method or of its arguments escapes."""
         failure: BaseException
@@ -54,7 +58,7 @@ class Method:
             failure = MemoryError(f"{self.name} ran out of memory")
         except BaseException as error:  # noqa: BLE001 - it is the caller's answer
             failure = error
-        return RAISED + self._replies.pack_error(failure)
+        return RAISED + self._replies.pack_error(failure, feature_level() >= WHOLE_ERRORS_LEVEL)
 
     def _unpack(self, packed_args: bytes, packed_kwargs: bytes) -> tuple[Any, Any]:
         try:

@@ -15,6 +15,7 @@ import re
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
+from importlib import import_module
 from itertools import chain
 from typing import Any
 
@@ -32,6 +33,7 @@ from comitia.bft.objects.type_check import SCALARS
 from comitia.embedded.machine import MAX_BYTES
 from comitia.embedded.record_fields import attributes_of, fields
 from comitia.embedded.serialization import SerializationError
+from comitia.embedded.serialization.exceptions import exception_parts, is_of_pydantic, new_exception
 
 MAX_DEPTH = 50
 MAX_ITEMS = 250_000
@@ -46,6 +48,8 @@ _SEQUENCES = {"list": list, "tuple": tuple, "deque": deque}
 _MAPPINGS: dict[str, Any] = {"dict": dict, "OrderedDict": OrderedDict, "Counter": Counter}
 _SET_NAMES = {set: "set", SortedSet: "set", frozenset: "frozenset", SortedFrozenset: "frozenset"}
 _STANDARD = {kind.__name__: form for kind, form in STANDARD_VALUES.items()}
+_PYDANTIC_ERROR = "pydantic.ValidationError"
+_ARGS = vars(BaseException)["args"]  # a subclass may hide them
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+(?=[>;,])")
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -63,10 +67,14 @@ class ValueCodec:
         self.fills_defaults = fills_defaults
         self.names = {kind: name for name, kind in classes.items()}
 
-    def pack(self, value: Any) -> bytes:
-        """Return the only encoding of `value`.  Raises SerializationError."""
+    def pack(self, value: Any, whole_errors: bool = False) -> bytes:
+        """Return the only encoding of `value`.  Raises SerializationError.
+
+        `whole_errors` adds what released replicas leave out: groups of exceptions, pydantic's
+        errors, and the file of an OSError.
+        """
         try:
-            data = _pack_flat(value) or _encode(_Encoder(self).plain(value, 0))
+            data = _pack_flat(value) or _encode(_Encoder(self, whole_errors).plain(value, 0))
         except UnicodeEncodeError as error:
             raise SerializationError("a string is not valid Unicode") from error
         if len(data) > MAX_BYTES:
@@ -94,15 +102,15 @@ class ValueCodec:
             raise ValueError(f"{type(error).__name__}: {error}") from error
         return value
 
-    def pack_error(self, error: BaseException) -> bytes:
+    def pack_error(self, error: BaseException, whole: bool = False) -> bytes:
         """Encode `error`, or else its text in the nearest exception that the caller knows."""
         try:
-            return self.pack(error)
-        except Exception:  # noqa: BLE001 - the program's own properties may raise anything
+            return self.pack(error, whole)
+        except BaseException:  # noqa: BLE001 - the program's own properties may raise anything
             kind = type(error)
         known = (b for b in kind.__mro__ if b in self.names and issubclass(b, Exception))
         base = RuntimeError if issubclass(kind, BaseExceptionGroup) else next(known, RuntimeError)
-        texts = [each for each in error.args if type(each) is str]
+        texts = [each for each in _ARGS.__get__(error) if type(each) is str]
         text = ": ".join([kind.__qualname__, *map(_without_addresses, texts)])[:MAX_ERROR_TEXT]
         return _encode([self.names[base], ["tuple", text.encode(errors="replace").decode()]])
 
@@ -147,6 +155,10 @@ class _Walk:
 
 
 class _Encoder(_Walk):
+    def __init__(self, codec: ValueCodec, whole_errors: bool) -> None:
+        super().__init__(codec)
+        self._whole_errors = whole_errors
+
     def plain(self, value: Any, depth: int) -> Any:
         kind = type(value)
         if kind is str or kind is bytes:
@@ -186,6 +198,8 @@ class _Encoder(_Walk):
             raise SerializationError("an IPv6 address must have no scope")
         if kind in STANDARD_VALUES:
             return kind.__name__, STANDARD_VALUES[kind].split(value)
+        if self._whole_errors and is_of_pydantic(kind):
+            return _PYDANTIC_ERROR, exception_parts(value)[0]
         name = self._codec.names.get(kind)
         if name is None:
             raise SerializationError(
@@ -194,10 +208,13 @@ class _Encoder(_Walk):
             )
         if isinstance(value, enum.Enum):
             return name, [value.value if isinstance(value, enum.Flag) else value.name]
-        if isinstance(value, Exception) and not isinstance(value, ExceptionGroup):
+        is_whole = self._whole_errors
+        if isinstance(value, Exception) and (is_whole or not isinstance(value, ExceptionGroup)):
             attributes = attributes_of(value).items()
             kept = _flat(each for each in attributes if instances.may_set(kind, each[0]))
-            args = tuple(map(_without_addresses, value.args))
+            args = tuple(
+                map(_without_addresses, exception_parts(value)[0] if is_whole else value.args)
+            )
             return name, [args, *map(_without_addresses, kept)]
         if not instances.consists_of_attributes(kind):
             raise SerializationError(f"a {kind.__qualname__} cannot be sent: use a dataclass")
@@ -246,6 +263,8 @@ class _Decoder(_Walk):
             if tuple(map(type, parts)) != _STANDARD[name].parts:
                 raise ValueError(f"not the parts of a {name}")
             return _STANDARD[name].build(*parts)
+        if name == _PYDANTIC_ERROR and not self._codec.for_arguments:
+            return new_exception(import_module("pydantic_core").ValidationError, parts)
         kind = self._codec.classes[name]
         if self._codec.fills_defaults and len(parts) < 2 * len(fields(kind)) and _is_record(kind):
             self.has_filled = True
@@ -263,9 +282,7 @@ def _instance(kind: Any, parts: list[Any]) -> Any:
     if issubclass(kind, enum.Enum):
         return kind.__members__[parts[0]]
     if issubclass(kind, Exception):
-        builtin = next(base for base in kind.__mro__ if base.__module__ == "builtins")
-        error = builtin.__new__(kind, *parts[0])
-        object.__setattr__(error, "args", parts[0])
+        error = new_exception(kind, parts[0])
         for name, value in _paired(parts[1:]).items():
             if instances.may_set(kind, name):
                 object.__setattr__(error, name, value)

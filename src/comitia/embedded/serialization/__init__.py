@@ -6,6 +6,7 @@
 | `layout` | the format of the bytes |
 | `encoder`, `decoder` | walk a value and its encoding, without recursion |
 | `reduction` | takes an instance apart, as `copy` does |
+| `exceptions` | takes an exception apart, and builds it again |
 | `value_types` | the types of libraries, and those that a class declares |
 | `program_imports` | the modules that reading may import |
 | `set_order`, `graph_ranks` | order sets alike in all processes |

@@ -9,6 +9,11 @@ from typing import Any
 
 from comitia.embedded.record_fields import fields, fields_by_position, fill_defaults
 from comitia.embedded.serialization.cycle_repair import CycleRepair
+from comitia.embedded.serialization.exceptions import (
+    has_own_reduction,
+    new_exception,
+    set_attributes,
+)
 from comitia.embedded.serialization.layout import (
     CLASS,
     CONVERTED,
@@ -218,7 +223,8 @@ class _Decoder:
             given = self._adapted(name, kind, given, keeps=False)
             made = _tuple_of(kind, given) if issubclass(kind, tuple) else kind(**given)
         elif way == NEW:
-            made = kind.__new__(kind, *arguments)
+            is_error = issubclass(kind, BaseException)
+            made = new_exception(kind, arguments) if is_error else kind.__new__(kind, *arguments)
         else:
             made = kind(**arguments) if way == NAMED else kind(*arguments)
         if self._usage is not None:
@@ -257,7 +263,9 @@ class _Decoder:
                 names = self._names(items)
                 if self._usage is not None:
                     self._usage.names.add((name, *names))
-            if isinstance(state, list | tuple) and lists_fields(kind):
+            if isinstance(made, BaseException) and not has_own_reduction(kind):
+                set_attributes(made, state)
+            elif isinstance(state, list | tuple) and lists_fields(kind):
                 given = self._adapted(name, kind, self._row(kind, names, state), keeps=False)
                 for field, value in given.items():
                     object.__setattr__(made, field, value)

@@ -56,6 +56,7 @@ class Classes(Protocol):
 
     types: ValueTypes
     bounded: bool
+    for_signing: bool
     sorts_all_sets: bool
 
     def name(self, kind: type) -> str: ...

@@ -10,6 +10,7 @@ import msgspec
 
 from comitia.embedded.record_fields import fields
 from comitia.embedded.serialization.errors import SerializationError
+from comitia.embedded.serialization.exceptions import exception_parts, has_own_reduction
 from comitia.embedded.serialization.layout import CALL, CONVERTED, NAMED, NEW, Classes
 from comitia.embedded.serialization.value_types import STANDARD_MODULES
 
@@ -24,6 +25,8 @@ def reduce(value: Any, classes: Classes) -> Reduction:
         if (converter := classes.types.converter_for(kind)) is not None:
             return CONVERTED, converter.name, [converter.save(value)], None, None, None
         reduced = value.__reduce_ex__(4)
+        if isinstance(value, BaseException) and not classes.for_signing:
+            return _of_exception(value, reduced, classes)
     except (RecursionError, MemoryError):
         raise
     except Exception as error:  # any exception of its own methods
@@ -47,6 +50,19 @@ def reduce(value: Any, classes: Classes) -> Reduction:
     if not isinstance(function, type) or (way != NEW and not classes.may_call(function)):
         raise SerializationError(f"{_unserializable(kind)}, unless VALUE_TYPES declares it")
     return way, classes.name(function), arguments, state, items, pairs
+
+
+def _of_exception(error: BaseException, reduced: Any, classes: Classes) -> Reduction:
+    """Follow the exception's own `__reduce__` where reading can; otherwise save its attributes.
+
+    PBFT's replicas do not, because they must sign the same bytes as released versions.
+    """
+    kind = type(error)
+    function, arguments, state = (*reduced, None)[:3]
+    way = CALL if has_own_reduction(kind) and function is kind and classes.may_call(kind) else NEW
+    if not has_own_reduction(kind) or (way == NEW and state is None):
+        arguments, state = exception_parts(error)
+    return way, classes.name(kind), arguments, state or None, None, None
 
 
 def _unserializable(kind: type, why: Exception | None = None) -> SerializationError:

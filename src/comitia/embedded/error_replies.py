@@ -1,0 +1,42 @@
+"""Encodes a method's exception for its caller, whatever the exception's own methods do."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import PurePath
+from traceback import walk_tb
+
+from comitia.embedded.serialization import Serializer
+
+MAX_TEXT = 10_000
+
+
+def pack_error(serializer: Serializer, error: BaseException, notes: Sequence[str] = ()) -> bytes:
+    """Encode `error` with further `notes`; if its values cannot be stored, a RuntimeError."""
+    attributes = vars(error)  # a frozen exception refuses `add_note`
+    own_notes = attributes.get("__notes__")
+    try:
+        if notes:
+            attributes["__notes__"] = [*(own_notes or ()), *notes]
+        return serializer.pack(error)
+    except BaseException:  # noqa: BLE001 - the program's own methods may raise anything
+        substitute = RuntimeError(f"{type(error).__qualname__}: {text_of(error)}")
+        return pack_error(serializer, substitute, notes)
+    finally:  # the object may hold the exception, which therefore has to stay as it was
+        attributes["__notes__"] = own_notes
+        if own_notes is None:
+            del attributes["__notes__"]
+
+
+def text_of(error: BaseException) -> str:
+    """Return `str(error)`, even if the exception's `__str__` is faulty."""
+    with suppress(BaseException):
+        return str(error)[:MAX_TEXT]
+    return "its text is not available"
+
+
+def origin_of(error: BaseException) -> str:
+    """Return where the handled `error` was raised, such as "in take (stock.py:12)"."""
+    *_, (frame, line) = walk_tb(error.__traceback__)
+    return f"in {frame.f_code.co_name} ({PurePath(frame.f_code.co_filename).name}:{line})"
