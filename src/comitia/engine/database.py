@@ -5,14 +5,14 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Generator, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import apsw
 
 from comitia.engine import row_digests
-from comitia.engine.directory import SUFFIX, WAL_SUFFIX, read
+from comitia.engine.directory import SUFFIX, WAL_SUFFIX, read, write_again
 from comitia.engine.messages import WINDOW_BYTES, EngineCommand, Position
 from comitia.machines.file_owner import FileDamaged, FileUnreadable
 from comitia.system.fsync import sync, sync_directory
@@ -71,6 +71,9 @@ class Database:
         self._lock = threading.Lock()
         self.events: list[Any] = []
         try:
+            # A sync of the last engine may have failed.  The next checkpoint repairs the main file.
+            with suppress(FileNotFoundError), self._wal.open("r+b") as wal:
+                write_again(self._wal, wal.fileno())
             self.writer = self.connect(readonly=False)
             """The connection of the writer thread."""
             self.position = self._prepare()

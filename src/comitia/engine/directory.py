@@ -23,6 +23,7 @@ DATABASE_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 """Names have no capitals, because some file systems would take two of them for one file."""
 LOCK_TIMEOUT_S = 30.0
 RESERVE_FILE = "reserve"
+PIECE_BYTES = 1 << 20
 
 
 def reserve_bytes(directory: Path) -> int:
@@ -83,6 +84,17 @@ def read(path: Path, fd: int, size: int, offset: int) -> bytes:
         return disk.pread(fd, size, offset)
     except OSError as error:
         raise FileUnreadable(f"{path} cannot be read: {error.strerror}") from error
+
+
+def write_again(path: Path, fd: int) -> None:
+    """Overwrite the open file at `path` with its contents, so that its next sync saves them all.
+
+    After a failed sync, Linux keeps showing the unsaved bytes, but takes them for saved: later
+    syncs succeed without them.  Raises FileUnreadable and OSError.
+    """
+    offset = 0
+    while piece := read(path, fd, PIECE_BYTES, offset):
+        offset += disk.pwrite(fd, piece, offset)
 
 
 def database_files(directory: Path) -> list[Path]:

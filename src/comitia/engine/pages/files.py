@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 import weakref
 from collections.abc import Callable
 from itertools import count
@@ -29,6 +30,8 @@ class File:
         self.path, self._on_damage = path, on_damage
         self.fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, 0o640)
         self._unsynced = 0
+        self._syncing = threading.Lock()
+        self._sync_error: OSError | None = None
 
     def read(self, offset: int, size: int) -> bytes:
         """Return `size` bytes, with zeros for those beyond the end.  Raises DamagedPage."""
@@ -48,9 +51,26 @@ class File:
         os.ftruncate(self.fd, size)
 
     def sync(self) -> None:
-        """Make the contents durable."""
-        self._unsynced = 0
-        fsync.sync(self.fd)
+        """Make the contents durable.  Raises OSError, and from then on in every call.
+
+        The kernel reports lost bytes to one sync only, so another thread's would succeed.
+        """
+        with self._syncing:
+            if self._sync_error is not None:
+                raise self._sync_error
+            self._unsynced = 0
+            try:
+                fsync.sync(self.fd)
+            except OSError as error:
+                self._sync_error = error
+                raise
+
+    def write_again(self) -> None:
+        """See `directory.write_again`.  Raises DamagedPage and OSError."""
+        try:
+            directory.write_again(self.path, self.fd)
+        except FileUnreadable as error:
+            raise self.report(error) from error
 
     def pace(self) -> None:
         """Sync if much was written since the last time."""

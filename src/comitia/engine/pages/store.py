@@ -4,6 +4,8 @@ The state is the main file with its journals over it.  Only the last journal gro
 moves the oldest into the main file, in the background: it syncs the journal, writes and syncs the
 pages, and only then removes the journal.  So a page that a power failure tears is always covered by
 a durable frame, and a wrong checksum always means damage.
+
+A failed sync ends the store.  Its successor writes the journals again, and repeats the write-back.
 """
 
 from __future__ import annotations
@@ -96,6 +98,7 @@ class PageStore:
                 mark("pages.torn-journal")
                 journal.file.truncate(journal.end)
                 journal.file.sync()
+            journal.file.write_again()  # a sync of the last engine may have failed
         self._match_main_file()
         self._publish()
 
