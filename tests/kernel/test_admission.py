@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from copy import deepcopy
 from itertools import count
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from comitia.kernel import replace
 from comitia.kernel.admission import (
     MAX_INCARNATIONS,
+    MAX_MARKS,
     Admission,
     DiskIdentity,
     Introduction,
@@ -288,3 +290,42 @@ def test_where_that_is_borne_a_member_asks_whom_others_know_and_takes_its_lost_d
     assert meet(new, members[1]) is None
     assert dict(members[1].identity.known)[3].id == b"new"
     assert meet(members[3], members[1]) is not None, "the lost disk is back"
+
+
+def running() -> dict[int, Admission]:
+    """Return members that have started, and know that the log of n2 ends at 100."""
+    members = {id: again(member, 100) for id, member in founded().items()}
+    assert meet(members[2], members[1]) is meet(members[2], members[3]) is None
+    return members
+
+
+@pytest.mark.parametrize("written_since", [0, 50, 5000])
+@pytest.mark.parametrize("dials", [True, False])
+def test_a_process_that_is_reverted_with_its_memory_is_refused_however_much_it_has_written_since(
+    written_since: int, dials: bool
+) -> None:
+    members = running()
+    reverted = deepcopy(members[2])
+    members[2].mark = 700
+    assert meet(members[2], members[1]) is meet(members[1], members[3]) is None
+    reverted.mark += written_since
+    for peer in members[1], members[3]:  # n3 has only heard of it
+        refusal = meet(reverted, peer) if dials else meet(peer, reverted)
+        assert refusal is not None and refusal.outdated == 2
+    reverted.outdated(members[1].introduction())
+    assert Admission(2, "demo", reverted.identity, IDS).start(reverted.mark, b"next") is not None
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_no_pause_and_no_delayed_introduction_gets_a_member_refused(seed: int) -> None:
+    rng, members = random.Random(seed), running()
+    in_flight: list[tuple[int, Introduction]] = []
+    for _ in range(10 * MAX_MARKS):
+        member = members[rng.choice(IDS)]
+        member.mark += rng.choice((0, 1, 40))
+        in_flight.append((member.id, member.introduction()))
+        if rng.random() < 0.7:  # in any order, and some very late
+            sender, introduction = in_flight.pop(rng.randrange(len(in_flight)))
+            receiver = members[rng.choice([id for id in IDS if id != sender])]
+            assert receiver.refusal(sender, introduction) is None
+            receiver.met(sender, introduction)

@@ -13,6 +13,9 @@ other members can detect it:
   would soon pass the mark that the others remember.  So each process gets a random id
   (`Incarnation`), and a returning node lists the processes that wrote its log.  The one that the
   others know must be among them.
+- A virtual machine that is reverted to a snapshot with memory continues its incarnation.  So a node
+  also lists the marks that it has reported lately, and the one that the others know must be among
+  them.  No clock takes part, so a process that was only paused always passes.
 - A cluster is bootstrapped by all its initial members or not at all.  An initial member is `ready`
   when all have seen the same disks, and takes part when all are ready.  So members that have lost
   their disks never start a new cluster while an initial member still has the data.  If only members
@@ -24,8 +27,10 @@ lost its disk rejoins under its old number.  With an empty disk it first `asks` 
 disk they know under that number.  If it was another one, the member declares that its own disk
 comes `after` it; the others then admit the new disk and refuse the lost one.
 
-One case cannot be detected: members that have heard nothing of a disk since it was copied, neither
-from its owner nor from another member, accept the older copy.
+Two cases cannot be detected.  Members that have heard nothing of a disk since it was copied,
+neither from its owner nor from another member, accept the older copy.  And a reverted process
+passes if, before it meets a peer, it writes as much as it has lost, and then restarts, reports just
+the mark that the peer knows, or reports `MAX_MARKS` greater ones.
 
 A host, real or simulated, stores the `DiskIdentity` and sends each peer an `Introduction`.
 """
@@ -72,6 +77,8 @@ class SourceCluster(Record):
 
 MAX_INCARNATIONS = 50
 """How many of its latest incarnations a member remembers and sends to others."""
+MAX_MARKS = 50
+"""How many of its latest reported marks a member remembers and sends to others."""
 
 
 class DiskIdentity(Record):
@@ -143,6 +150,8 @@ class Introduction(Record):
     """Whether this member has an empty disk, and waits to learn if it had another one before."""
     displaced: bool = False
     """Whether this member has stopped because its cluster is a second one."""
+    marks: tuple[int, ...] = ()
+    """The latest marks that this process has reported, in order; empty from an earlier version."""
 
 
 class PeerRefusal(Record):
@@ -200,6 +209,7 @@ class Admission:
         """Whether this member's cluster is a second one: see `second_cluster.py`."""
         self.mark = 0
         """The durable length of this member's own log."""
+        self._marks: tuple[int, ...] = ()  # the latest that have been in an introduction
         self.asks = False
         """Whether this member waits to learn if it had another disk before."""
         self.members = frozenset(founders)
@@ -217,10 +227,9 @@ class Admission:
         `life` is a random id for the process, and `mark` is the current length of the member's log.
         The member must not start if a peer has reported earlier that its disk is an outdated copy.
         """
-        refusal = _contradiction(self.id, self.introduction(), dict(self.identity.known))
-        if refusal is not None:
-            return refusal
-        self.mark = mark
+        if self._knows(self.id):
+            return _older_copy(self.id)
+        self.mark, self._marks = mark, ()
         lives = (*self.identity.lives, Incarnation(life, mark))[-MAX_INCARNATIONS:]
         self.identity = replace(self.identity, lives=lives)
         return None
@@ -264,6 +273,8 @@ class Admission:
     def introduction(self) -> Introduction:
         """Return the introduction that this member sends to its peers now."""
         identity = self.identity
+        if self.mark > (self._marks[-1] if self._marks else 0):
+            self._marks = (*self._marks, self.mark)[-MAX_MARKS:]
         return Introduction(
             Disk(identity.disk, self.mark, identity.lives[-1].id if identity.lives else b""),
             identity.cluster,
@@ -276,6 +287,7 @@ class Admission:
             identity.after,
             self.asks,
             self.displaced,
+            self._marks,
         )
 
     def refusal(
@@ -306,7 +318,7 @@ class Admission:
             )
         own = self.introduction()
         here = _contradiction(peer, intro, dict(mine.known))
-        there = _contradiction(self.id, own, dict(intro.known))
+        there = self._own_contradiction(dict(intro.known))
         if here or there:
             return here or there
         for one, its, other, others in ((peer, intro, self.id, own), (self.id, own, peer, intro)):
@@ -366,7 +378,18 @@ class Admission:
         `known` is what the peer remembers of this member's disk.  Data is lost if the peer
         remembers a different disk, or a later state of the current disk.
         """
-        return _contradiction(self.id, self.introduction(), {self.id: known}) is not None
+        return self._own_contradiction({self.id: known}) is not None
+
+    def _own_contradiction(self, known: Mapping[NodeId, Disk]) -> PeerRefusal | None:
+        """Return a reason to refuse this member itself, given what a peer has recorded.
+
+        Only the member can tell that a recorded mark is beyond all that it has reported.  A peer
+        may have heard the mark from a third member, while an older introduction was on its way.
+        """
+        own, old = self.introduction(), known.get(self.id)
+        if old is not None and _is_present_incarnation(own, old) and old.mark > own.marks[-1]:
+            return _older_copy(self.id)
+        return _contradiction(self.id, own, known)
 
     def _knows(self, peer: NodeId) -> bool:
         return any(id == peer for id, _ in self.identity.known)
@@ -477,14 +500,21 @@ def _contradiction(
             f"n{id} has another disk than the n{id} of this cluster: its number is taken; "
             f"start it under a new one"
         )
-    if _forgot(intro, old):
-        return PeerRefusal(
-            f"n{id} runs on an older copy of its disk and has forgotten what it promised since; "
-            f"while a quorum of the others serves, replace it: comitia members replace n{id}; "
-            "else stop all, and make a new cluster of their data: comitia rescue",
-            outdated=id,
-        )
-    return None
+    return _older_copy(id) if _forgot(intro, old) else None
+
+
+def _older_copy(id: NodeId) -> PeerRefusal:
+    return PeerRefusal(
+        f"n{id} runs on an older copy of its disk and has forgotten what it promised since; "
+        f"while a quorum of the others serves, replace it: comitia members replace n{id}; "
+        "else stop all, and make a new cluster of their data: comitia rescue",
+        outdated=id,
+    )
+
+
+def _is_present_incarnation(intro: Introduction, old: Disk) -> bool:
+    """Return whether `old` came from the incarnation that sent `intro`, and `intro` has marks."""
+    return bool(intro.marks and old.life) and old.life == intro.disk.life
 
 
 def _forgot(intro: Introduction, old: Disk) -> bool:
@@ -495,6 +525,8 @@ def _forgot(intro: Introduction, old: Disk) -> bool:
     lives = intro.lives
     if not old.life:
         return intro.disk.mark < old.mark
+    if _is_present_incarnation(intro, old):
+        return intro.marks[0] < old.mark < intro.marks[-1] and old.mark not in intro.marks
     for place, life in enumerate(lives):
         if life.id == old.life:
             # Writes are lost if a later incarnation started with a shorter log.

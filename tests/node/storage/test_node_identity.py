@@ -237,6 +237,31 @@ def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path
     asyncio.run(play())
 
 
+@pytest.mark.parametrize("written_since", [0, 900])
+def test_a_replica_ends_when_more_than_may_lie_know_a_mark_that_its_process_never_reported(
+    tmp_path: Path, written_since: int
+) -> None:
+    async def play() -> None:
+        gate = AdmissionGate(
+            tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), signed=True, max_faulty=1
+        )
+        told: list[str] = []
+        gate.start(5, on_outdated=told.append)
+        before_pause = gate.admission.introduction().disk
+        forgotten = Disk(before_pause.id, 700, before_pause.life)
+        gate.admission.mark += written_since
+        for peer, disk, ends in (
+            *((peer, before_pause, False) for peer in (1, 2, 3)),
+            (1, forgotten, False),
+            (2, forgotten, True),
+        ):
+            gate.check_peer(peer, Introduction(Disk(b"%d" % peer), known=((4, disk),)))
+            assert bool(told) == ends
+        gate.close()
+
+    asyncio.run(play())
+
+
 def test_a_member_admits_a_restarted_peer_without_allocating_space(tmp_path: Path) -> None:
     async def play() -> None:
         gate = AdmissionGate(tmp_path, Identity("one", 1, "pbft", 1), (1, 2), signed=True)
