@@ -77,6 +77,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no room for more log on its disk, or has lost a file"
           action: "Make room; it goes on by itself. `comitia status` names a file that was removed."
+      - alert: ComitiaDiskNearlyFull
+        expr: comitia_disk_free_bytes < comitia_disk_needed_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B free on its disk"
+          action: "Free some space, or enlarge the disk: writes will soon be refused."
+      - alert: ComitiaDiskFillsUp
+        expr: >-
+          comitia_disk_free_bytes < 0.2 * comitia_disk_size_bytes
+          and predict_linear(comitia_disk_free_bytes[6h], 86400) < comitia_disk_needed_bytes
+          unless comitia_disk_free_bytes < comitia_disk_needed_bytes
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free, and fills up within a day"
+          action: "Find out what grows. Free some space, or enlarge the disk."
       - alert: ComitiaDiskSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le)
@@ -122,8 +139,8 @@ groups:
           <= on (job) group_left () job:max_faulty{instance=""}
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.member }} ends in {{ $value | humanizeDuration }}"
-          action: "Replace tls.crt and tls.key on its machine; no restart is needed."
+          summary: "The certificate of {{ $labels.member }}, or its authority, ends in {{ $value | humanizeDuration }}"
+          action: "`comitia status` says which. Renew it: docs/deployment.md, Certificates."
       - alert: ComitiaMessagesDropped
         expr: >-
           increase(comitia_peer_dropped_total[5m]) > 0

@@ -17,6 +17,7 @@ from comitia.cli.commands.operate.status import _table
 from comitia.frontends.registry import servable_protocols
 from comitia.kernel import replace
 from comitia.node.admin.admin_requests import OperationRefused
+from comitia.node.admin.fault_tolerance import certificate_advice
 from comitia.node.admin.metrics import Metrics
 from comitia.node.admin.password_consistency import fingerprints
 from comitia.node.admin.status import NodeStatus, status, unready
@@ -26,6 +27,7 @@ from comitia.node.transport.peer_status import PeerReport
 from comitia.ops.cluster_health import ClusterHealth, assess_health, slow_disks
 from comitia.ops.doctor import check_machine, describe_voters
 from comitia.protocols import load
+from comitia.system import disk
 
 pytestmark = pytest.mark.heavy
 
@@ -313,6 +315,40 @@ def test_without_a_leader_a_node_is_ready_while_it_reaches_a_quorum(tmp_path: Pa
         await cluster.stop(3)
         await eventually(lambda: 3 not in cluster.hosts[1].links.connected)
         assert "no quorum answers" in unready(cluster.hosts[1])[0]
+        await cluster.stop_all()
+
+    asyncio.run(life())
+
+
+def test_a_peer_says_that_it_is_the_authority_which_ends() -> None:
+    report = PeerReport(certificate_expiry_s=time.time() + 60, authority_expires_first=True)
+    assert str(certificate_advice(report)).startswith("the authority of its certificate ends on")
+
+
+@pytest.mark.slow
+def test_a_disk_is_named_while_it_is_nearly_full_and_still_takes_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    free = dict.fromkeys(("n1", "n2", "n3"), 50 << 30)
+    monkeypatch.setattr(disk, "total_bytes", lambda _: 100 << 30)
+    monkeypatch.setattr(disk, "free_bytes", lambda path: free[path.relative_to(tmp_path).parts[0]])
+
+    async def life() -> None:
+        def notes() -> list[str]:
+            return [each for each in assess_health(seen(cluster), {}).notes if "space" in each]
+
+        cluster = Cluster(tmp_path)
+        await cluster.start_all()
+        free["n2"] = 300 << 20
+        await eventually(lambda: bool(notes()))
+        (note,) = notes()
+        assert note.startswith("n2: its disk has 300 MiB of free space, and should have 512:")
+        assert seen(cluster)[2].disk_free_bytes == 300 << 20
+        metrics = Metrics(cluster.hosts[2]).text().decode()
+        assert "comitia_disk_free_bytes 3.145728e+08" in metrics
+        await cluster.propose([b"still written"])
+        free["n2"] = 1 << 30
+        await eventually(lambda: not notes())
         await cluster.stop_all()
 
     asyncio.run(life())

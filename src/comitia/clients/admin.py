@@ -271,7 +271,8 @@ def _explain_tls_error(error: ssl.SSLError) -> str:
         if doubt := clock_advice(error):
             return (
                 f"its certificate is not accepted ({error.verify_message}): {doubt}replace tls.crt "
-                "and tls.key on its machine (comitia tls init makes new ones); no restart is needed"
+                "and tls.key on its machine (comitia tls init makes new ones); no restart is "
+                "needed. If it is ca.crt that has ended, renew that instead: docs/deployment.md"
             )
         return (
             f"its certificate is not accepted: {error.verify_message.rstrip('.')}; make it one of "

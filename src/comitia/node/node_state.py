@@ -102,6 +102,8 @@ class NodeState(LinkOwner):
             supported_level=self.application.supported_level,
             served=addresses.get("redis"),
             certificate_expiry_s=0.0 if certificates is None else certificates.expiry_s,
+            authority_expires_first=certificates is not None
+            and certificates.authority_expires_first,
             busy=self.storage.in_long_write or time.monotonic() < self._next_busy_report_s,
             service_addresses=tuple(
                 (name, at) for name, at in addresses.items() if at and name != "redis"

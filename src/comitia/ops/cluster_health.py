@@ -145,6 +145,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         *_non_members(members, troubles, found),
         *_warnings(reference, troubles, found),
         *_wrong_addresses(members, found),
+        *_scarce_space(found, troubles),
         *_budgets(found),
         *stale_nodes,
         *different_versions(found),
@@ -194,6 +195,7 @@ def _assess_replicas(replicas: ReplicaStatuses, failed: Mapping[int, str]) -> Cl
         *_primary_notes(replicas),
         *_own_reports(replicas),
         *_non_members(members, troubles, replicas),
+        *_scarce_space(replicas, troubles),
         *_budgets(replicas),
         *agreed.revenants,
         *different_versions(replicas),
@@ -419,6 +421,13 @@ def _wrong_addresses(members: Collection[int], found: Mapping[int, NodeStatus]) 
             is_gone = peer.node not in found and peer.refused is not None
             if peer.wrong_address is not None and peer.node in members and not is_gone:
                 yield f"n{id} {peer.wrong_address}"
+
+
+def _scarce_space(found: Mapping[int, NodeStatus], troubles: Collection[int]) -> Iterator[str]:
+    """Yield a warning for each nearly full disk, unless a trouble says that it takes no writes."""
+    for id, status in sorted(found.items()):
+        if status.disk_scarce is not None and not (status.disk and id in troubles):
+            yield _line(id, status.disk_scarce)
 
 
 def _budgets(found: Mapping[int, NodeStatus]) -> Iterator[str]:

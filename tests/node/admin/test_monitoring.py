@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 import yaml
-from node_cluster import Cluster
+from node_cluster import Cluster, eventually
 
 from comitia.frontends.registry import server_factory
 from comitia.node.admin.metrics import Metrics
@@ -46,6 +46,7 @@ def test_every_metric_that_is_named_exists(tmp_path: Path) -> None:
         cluster = Cluster(tmp_path)
         await cluster.start_all()
         await cluster.leader()
+        await eventually(lambda: cluster.hosts[1].storage.space is not None)
         text = Metrics(cluster.hosts[1]).text().decode()
         await cluster.stop_all()
         ports = zip(("redis", "zookeeper", "etcd", "peer", "http"), free_ports(5), strict=True)
@@ -161,6 +162,24 @@ def test_one_node_that_is_down_is_no_outage(tmp_path: Path) -> None:
     values = series(200, instances="ab", **NODE | {"comitia_failures_tolerated": 0})
     values |= series(20, instances="c", **NODE)
     assert firing(tmp_path, "10m", values) == {"demo: ComitiaNodeDown", "demo: ComitiaNoSpare"}
+
+
+@pytest.mark.slow
+@pytest.mark.peer("promtool")
+@pytest.mark.parametrize(
+    ("free", "alerts"),
+    [
+        ("150x200", set()),
+        ("190-0.1x200", {"demo: ComitiaDiskFillsUp"}),
+        ("4x200", {"demo: ComitiaDiskNearlyFull"}),
+    ],
+)
+def test_a_disk_raises_an_alert_before_it_is_full(
+    tmp_path: Path, free: str, alerts: set[str]
+) -> None:
+    values = series(200, **NODE, comitia_disk_size_bytes=1000, comitia_disk_needed_bytes=5)
+    values['comitia_disk_free_bytes{job="demo",instance="a"}'] = free
+    assert firing(tmp_path, "40m", values) == alerts
 
 
 @pytest.mark.peer("promtool")

@@ -276,3 +276,66 @@ def test_an_authority_without_its_root_is_refused(tmp_path: Path) -> None:
     shutil.copy(tmp_path / "n1" / "tls.crt", tmp_path / "n1" / "ca.crt")
     with pytest.raises(CertificateError, match="up to the root"):
         Certificates(tmp_path / "n1", {1})
+
+
+def short_lived(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return `folder`, with an authority that ends in three days, and a certificate for n1."""
+    with monkeypatch.context() as patch:
+        patch.setattr(authority, "AUTHORITY_DAYS", 3)
+        return certified(folder, [1], days=365)
+
+
+def test_an_authority_that_ends_before_the_certificate_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own, now_s = Certificates(short_lived(tmp_path, monkeypatch) / "n1", {1}), time.time()
+    assert own.expiry_s == pytest.approx(now_s + 3 * DAY_S, abs=600)
+    assert "the authority of its certificate ends on" in str(own.warning)
+    assert own.expiry_error is None
+    monkeypatch.setattr(certificates.time, "time", lambda: now_s + 4 * DAY_S)
+    assert "the authority of its certificate ended on" in str(own.expiry_error)
+    assert "tls.crt" not in str(own.expiry_error)
+
+
+def test_while_the_authority_changes_only_the_one_that_signed_the_certificate_counts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = short_lived(tmp_path / "old", monkeypatch), certified(tmp_path / "new", [1])
+    both = (old / "ca.crt").read_text() + (new / "ca.crt").read_text()  # of the same name
+    (old / "ca.crt").write_text(both)
+    (new / "n1" / "ca.crt").write_text(both)
+    assert (certified(old, [1]) / "n1" / "ca.crt").read_text() == both
+    assert Certificates(old / "n1", {1}).authority_expires_first
+    assert Certificates(new / "n1", {1}).warning is None
+
+
+@pytest.mark.peer("openssl")
+def test_the_page_renews_an_authority_without_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = short_lived(tmp_path / "certs", monkeypatch)
+    own, before = Certificates(folder / "n1", {1}), (folder / "ca.crt").read_text()
+    type_in(tmp_path, of_the_page("authority"))
+    (folder / "n1" / "ca.crt").write_text(before + (folder / "ca.crt").read_text())
+    own.renew()
+    assert own.warning is None
+
+
+@pytest.mark.peer("openssl")
+@pytest.mark.parametrize("file", ["ca.crt", "tls.crt"])
+def test_an_intermediate_authority_counts_in_either_file(tmp_path: Path, file: str) -> None:
+    def issue(name: str, issuer: str, days: int, extensions: str) -> str:
+        return f"""openssl req -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key |
+            openssl x509 -req -CA {issuer}.crt -CAkey {issuer}.key -days {days} -out {name}.crt \\
+            -extfile <(printf '{extensions}')\n"""
+
+    type_in(
+        tmp_path,
+        f"""openssl req -x509 -newkey rsa:2048 -nodes -days 99 -subj /CN=root -addext "{USAGE}" \\
+            -keyout ca.key -out ca.crt\n"""
+        + issue("middle", "ca", 3, rf"basicConstraints = critical, CA:TRUE\n{USAGE}")
+        + issue("n1", "middle", 99, HOSTS)
+        + f"mv n1.crt tls.crt; mv n1.key tls.key; cat middle.crt >> {file}",
+    )
+    own = Certificates(tmp_path, {1})
+    assert own.expiry_s == pytest.approx(time.time() + 3 * DAY_S, abs=600)

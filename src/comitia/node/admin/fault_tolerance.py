@@ -15,7 +15,7 @@ from comitia.kernel.message import Record
 from comitia.node.admin.integrity import damaged_files, damaged_services
 from comitia.node.intact_copies import IntactCopies
 from comitia.node.tls.certificates import expiry_advice, has_expired
-from comitia.node.transport.peer_status import SILENT_S
+from comitia.node.transport.peer_status import SILENT_S, PeerReport
 from comitia.quorums.rules import system_in
 
 if TYPE_CHECKING:
@@ -160,11 +160,7 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         return  # its version does not report it
     if report.introduction is not None and report.introduction.founding:
         yield f"n{id} waits for its cluster to be bootstrapped"
-    if (
-        report.certificate_expiry_s
-        and has_expired(report.certificate_expiry_s)
-        and (reason := expiry_advice(report.certificate_expiry_s))
-    ):
+    if has_expired(report.certificate_expiry_s) and (reason := certificate_advice(report)):
         yield reason
     if report.disk is not None:
         yield f"the disk takes no writes: {report.disk}"
@@ -172,6 +168,13 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         yield NOT_APPLYING
     if not host.handover.kept_up(report):
         yield f"n{id} is catching up"
+
+
+def certificate_advice(report: PeerReport) -> str | None:
+    """Return advice if the certificate of the sender of `report` has expired or soon will."""
+    if not report.certificate_expiry_s:
+        return None
+    return expiry_advice(report.certificate_expiry_s, of_authority=report.authority_expires_first)
 
 
 def is_link_down(host: Host, one: NodeId, other: NodeId) -> bool:

@@ -95,6 +95,14 @@ class Metrics:
             ("etcd_server_is_leader", "As comitia_is_leader", is_leader),
         ):
             yield GaugeMetricFamily(name, text, value)
+        if (space := storage.space) is not None:
+            needed = space.needed_bytes(snapshots.snapshot_bytes)
+            for name, text, value in (
+                ("comitia_disk_size_bytes", "Size of the data's disk", space.total_bytes),
+                ("comitia_disk_free_bytes", "Free space on that disk", space.free_bytes),
+                ("comitia_disk_needed_bytes", "Free space below which the status warns", needed),
+            ):
+                yield GaugeMetricFamily(name, text, value)
         for name, text, value in (
             ("comitia_turns", "Turns of the event loop with input", host.turns),
             ("comitia_leader_changes", "Leaders seen", host.leader_changes),
@@ -301,7 +309,7 @@ class Metrics:
         yield clocks
         certificates = GaugeMetricFamily(
             "comitia_certificate_end_seconds",
-            "When a member's certificate ends, in seconds since 1970",
+            "When a member's certificate or one of its authorities ends, in seconds since 1970",
             labels=["member"],
         )
         expiry_times = {id: report.certificate_expiry_s for id, report in links.reports.items()}

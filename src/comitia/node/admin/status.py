@@ -13,13 +13,17 @@ from comitia import __version__, extension
 from comitia.build_id import build_id, full_version
 from comitia.kernel import Evidence, Members, QuorumRule, Replica
 from comitia.kernel.placement import DEFAULT_PRIORITY
-from comitia.node.admin.fault_tolerance import NOT_APPLYING, health, why_not_participating
+from comitia.node.admin.fault_tolerance import (
+    NOT_APPLYING,
+    certificate_advice,
+    health,
+    why_not_participating,
+)
 from comitia.node.admin.integrity import Integrity, damaged_services, integrity
 from comitia.node.admin.password_consistency import mismatch_warning
 from comitia.node.admin.service_health import serves_nothing, summaries
 from comitia.node.intact_copies import IntactCopies, MemberCopies
 from comitia.node.quorum_support import majorities_only
-from comitia.node.tls.certificates import expiry_advice
 from comitia.quorums import ExpressedSystem, threshold
 from comitia.quorums.rules import system_of
 from comitia.system.operator_statistics import Summary, Usage
@@ -161,6 +165,10 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """How long a Byzantine protocol's leader keeps requests waiting; 0 unless it is slow."""
     wanted_leader: int | None = None
     """The member that this node's owner wants as the leader, while too few other owners do."""
+    disk_free_bytes: int | None = None
+    """The free space on the node's disk; None if it is unknown, or from an earlier version."""
+    disk_scarce: str | None = None
+    """Advice if that space is nearly used up."""
 
     @property
     def members(self) -> Members:
@@ -237,9 +245,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 wrong_address=links.wrong_address(entry.id),
                 dropped=links.dropped[entry.id],
                 committed=report.committed if (report := links.reports.get(entry.id)) else None,
-                certificate=expiry_advice(report.certificate_expiry_s)
-                if report and report.certificate_expiry_s
-                else None,
+                certificate=None if report is None else certificate_advice(report),
                 passwords=_password_warning(host, entry.id),
                 level=report.supported_level if report else None,
                 progressing=entry.id in connected and _is_progressing(host, entry.id),
@@ -251,6 +257,10 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         sync_p50_ms=storage.syncs.percentile_ms(50),
         sync_p99_ms=storage.syncs.percentile_ms(99),
         disk=storage.stuck or storage.space_warning,
+        disk_free_bytes=None if storage.space is None else storage.space.free_bytes,
+        disk_scarce=None
+        if storage.space is None
+        else storage.space.warning(host.snapshots.compaction.snapshot_bytes),
         log_bytes=storage.wal.used_bytes,
         now_ms=host.clocks.wall_ms(),
         outside=why_not_participating(host),

@@ -30,6 +30,7 @@ from comitia.kernel.coverage_marks import mark
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage import datadir
 from comitia.node.storage.disk_reserve import DiskReserve
+from comitia.node.storage.free_space import DiskSpace
 from comitia.node.storage.wal import SEGMENT_BYTES, Wal
 from comitia.node.storage.wal_rewrite import optional_change, parts, read_state
 from comitia.node.storage.wal_segment import (
@@ -93,6 +94,9 @@ Done = Callable[[], None]
 
 log = Logger("comitia.storage")
 
+Inspection = tuple[list[Path], DiskSpace | None]
+"""The needed files that do not exist, and the space on the disk."""
+
 
 class DirectoryLocked(Error):
     """Another process uses the data directory."""
@@ -151,7 +155,7 @@ class Storage:
         self._closed = False
         self._retry_timer: asyncio.TimerHandle | None = None
         self._watch_timer: asyncio.TimerHandle | None = None
-        self._last_check: IOJob[list[Path]] | None = None
+        self._last_check: IOJob[Inspection] | None = None
         self._spare_error: str | None = None
         self._missing_file_error: str | None = None
         self._p90_s = FAST_SYNC_S / 2
@@ -165,6 +169,8 @@ class Storage:
         self._spare_errno: int | None = None
         self.space_warning: str | None = None
         """Why the log should not grow: no further segment fits, or a file is gone; else None."""
+        self.space: DiskSpace | None = None
+        """The latest measurement of `watch`; None before the first, or if it has failed."""
         self.tunes_switch_interval = tunes_switch_interval
         """Whether to shorten the interpreter's thread switch interval while the disk is `slow`."""
         self.syncs = Durations()
@@ -470,7 +476,7 @@ class Storage:
 
         The check covers the segments of the write-ahead log, and the files that the callback
         `other_files` returns.  Write errors would not reveal a deletion, because a process can
-        still write and sync a deleted file.
+        still write and sync a deleted file.  Each check also measures `space`.
         """
 
         def needed_files() -> list[Path]:
@@ -478,6 +484,9 @@ class Storage:
                 *map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)),
                 *other_files(),
             ]
+
+        def inspect(paths: list[Path]) -> Inspection:
+            return [path for path in paths if not path.exists()], DiskSpace.of(self.wal.directory)
 
         def schedule(mark: int, skips_left: int) -> None:
             self._watch_timer = self._loop.call_later(
@@ -490,15 +499,16 @@ class Storage:
                 return
             # In the thread that removes old segments, so that none is caught half removed.
             paths = needed_files()
-            job = self._wal_thread.submit(lambda: [path for path in paths if not path.exists()])
+            job = self._wal_thread.submit(lambda: inspect(paths))
             job.then(lambda: self._call_in_loop(on_checked, job))
 
-        def on_checked(job: IOJob[list[Path]]) -> None:
+        def on_checked(job: IOJob[Inspection]) -> None:
             if self._closed or job is self._last_check:
                 return
             self._last_check = job
             if job.error is None:  # the next write shows whether the disk has failed
-                missing = [path for path in job.result() if path in needed_files()]
+                absent, self.space = job.result()
+                missing = [path for path in absent if path in needed_files()]
                 self._missing_file_error = f"{missing[0]} {FILE_REMOVED}" if missing else None
                 self._update_space_warning()
             schedule(self.mark, 0 if self._missing_file_error else IDLE_SKIPS)

@@ -153,8 +153,13 @@ class Certificates:
 
     @property
     def expiry_error(self) -> str | None:
-        """Return a message with advice if this node's certificate has expired; otherwise None."""
-        return expiry_advice(self.expiry_s, self._folder) if has_expired(self.expiry_s) else None
+        """Return a message with advice if this node's certificate or one of its authorities has
+        expired; otherwise None.
+        """
+        return self._expiry_advice() if has_expired(self.expiry_s) else None
+
+    def _expiry_advice(self) -> str | None:
+        return expiry_advice(self.expiry_s, self._folder, self.authority_expires_first)
 
     @property
     def warning(self) -> str | None:
@@ -164,7 +169,7 @@ class Certificates:
         problem = (
             self.expiry_error
             or self._reload_error
-            or expiry_advice(self.expiry_s, self._folder)
+            or self._expiry_advice()
             or self._conformance_error
         )
         return problem or (OPTIONAL_TLS_WARNING if self.optional else None)
@@ -187,7 +192,13 @@ class Certificates:
 
         If the files are invalid, raise CertificateError and change nothing.
         """
-        expiry_s = self._validate_files()
+        from comitia.node.tls.certificate_chain import authorities_in, chain_expiry_s
+
+        certificate = self._validate_files()
+        try:
+            authorities = authorities_in(self._folder / AUTHORITY, self._folder / CERTIFICATE)
+        except OSError as unreadable:
+            raise CertificateError(f"{self._folder}: {unreadable}") from unreadable
         error = self.refusal()
         if error is not None and not self._allows_nonconforming:
             raise CertificateError(error)
@@ -198,11 +209,10 @@ class Certificates:
             *self._alpn_contexts,
         ):
             _load(context, self._folder)
-        self.expiry_s, self._conformance_error, self._allows_nonconforming = (
-            expiry_s,
-            error,
-            error is not None,
-        )
+        self._conformance_error, self._allows_nonconforming = error, error is not None
+        self.expiry_s = chain_expiry_s(certificate, authorities)
+        """The earliest expiry in the certificate's chain, in seconds since 1970."""
+        self.authority_expires_first = self.expiry_s < certificate.not_valid_after_utc.timestamp()
 
     def refusal(self, host: str = "") -> str | None:
         """Return the reason why some TLS clients would reject this node's certificate; None if all
@@ -215,10 +225,8 @@ class Certificates:
         )
         return refusal(authority, certificate, key, as_client=max(self._ids) > 0, host=host)
 
-    def _validate_files(self) -> float:
-        """Validate the certificate and key files, and return the certificate's expiry time in
-        seconds since 1970.  Raises CertificateError.
-        """
+    def _validate_files(self) -> Certificate:
+        """Validate the files, and return the node's certificate.  Raises CertificateError."""
         from cryptography import x509
 
         folder = self._folder
@@ -246,7 +254,7 @@ class Certificates:
                 f"{folder / CERTIFICATE}: the certificate of {name or 'nobody'}, and this is "
                 f"{expected}: its common name must be {expected}"
             )
-        return certificate.not_valid_after_utc.timestamp()
+        return certificate
 
 
 def _common_name(certificate: Certificate) -> str:
@@ -279,17 +287,25 @@ def has_expired(expiry_s: float) -> bool:
     return time.time() >= expiry_s
 
 
-def expiry_advice(expiry_s: float, folder: Path | None = None) -> str | None:
+def expiry_advice(
+    expiry_s: float, folder: Path | None = None, of_authority: bool = False
+) -> str | None:
     """Return advice about a certificate that has expired or soon will; otherwise None.
 
-    `folder` is the certificate's directory, if it is on this machine.
+    `folder` is the certificate's directory, if it is on this machine.  `of_authority` says that it
+    is an authority in the certificate's chain which expires.
     """
     if time.time() <= expiry_s - EXPIRY_WARNING_S:
         return None
     where = "on its machine" if folder is None else f"in {folder}"
+    ends = f"{'ended' if has_expired(expiry_s) else 'ends'} on {_format_time(expiry_s)}"
+    if of_authority:
+        return (
+            f"the authority of its certificate {ends}: renew or change the authority {where}, "
+            "and at all clients; docs/deployment.md has the steps"
+        )
     return (
-        f"its certificate {'ended' if has_expired(expiry_s) else 'ends'} on "
-        f"{_format_time(expiry_s)}: replace {CERTIFICATE} and {KEY} {where} "
+        f"its certificate {ends}: replace {CERTIFICATE} and {KEY} {where} "
         "(comitia tls init makes new ones); no restart is needed"
     )
 

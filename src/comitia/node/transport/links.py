@@ -742,7 +742,8 @@ def tls_advice(peer: NodeId, error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"n{peer} shows a certificate that is not accepted ({error.verify_message}): "
-            f"{clock_advice(error)}make a new one of the same authority: comitia tls init"
+            f"{clock_advice(error)}make a new one of the same authority, if that is still valid: "
+            "comitia tls init"
         )
     if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
         return f"n{peer} does not encrypt, and this node does: give it certificates too (tls)"

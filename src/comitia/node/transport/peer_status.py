@@ -61,7 +61,7 @@ class PeerReport(Record):
     served: Address | None = None
     """The address for its Redis clients; None if it only serves its own machine."""
     certificate_expiry_s: float = 0.0
-    """When the sender's certificate expires, in seconds since 1970; 0 if it has none."""
+    """The earliest expiry in its certificate's chain, in seconds since 1970; 0 if it has none."""
     busy: bool = False
     """Whether the sender's disk or application is in a long operation that is making progress."""
     service_addresses: tuple[tuple[str, Address], ...] = ()
@@ -92,6 +92,8 @@ class PeerReport(Record):
     """False from a version that only counts majorities: see `comitia.node.quorum_support`."""
     is_member: bool = True
     """Whether the sender counts itself among the voters or the learners."""
+    authority_expires_first: bool = False
+    """Whether `certificate_expiry_s` is that of an authority."""
 
     def serves(self, service: str) -> bool:
         """Return whether `service` is neither damaged nor stalled at the sender."""
