@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 
 import pytest
-from releases import release
+from releases import SHOP, release
 
-from comitia.embedded.code_dependencies import dependencies
+from comitia.embedded.code_dependencies import dependencies, is_library_file
 
 RATES = """
 RATE = 7
@@ -193,3 +193,21 @@ def test_caches_counters_and_the_name_of_the_module_are_no_constants():
     one, other = (dependencies(each.Shop, each.Shop.sell, 1) for each in (fresh, used))
     assert one == other
     assert one.names == ("RATES", "price")
+
+
+def test_a_library_that_pip_has_put_beside_the_program_is_no_part_of_it(tmp_path, monkeypatch):
+    (tmp_path / "lib-1.0.dist-info").mkdir()
+    (tmp_path / "lib-1.0.dist-info" / "RECORD").write_text("lib/__init__.py,sha256=x,1\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert is_library_file(str(tmp_path / "lib" / "__init__.py"))
+    assert not is_library_file(str(tmp_path / "shop.py"))
+
+
+def test_a_constant_that_raises_when_it_is_examined_is_left_out():
+    lazy = (
+        "TAX = 19",
+        "class Lazy:\n    __slots__ = ()\n    def __getattr__(self, name): raise OSError\n"
+        "TAX = 19, Lazy()",
+    )
+    kind = release(SHOP, lazy).Shop
+    assert "TAX" in dependencies(kind, kind.invoice.function, 1).names

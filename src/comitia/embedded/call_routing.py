@@ -1,8 +1,8 @@
 """Routes a process's calls to the member of a data directory, whichever process runs it.
 
 One process of a program runs the member, and the others connect to it.  When that process exits,
-another one takes over.  A forked child inherits no threads, so it connects like any other process.
-Calls simply wait during these changes.
+another one takes over; one with newer code does so at once (`takeover.py`).  A forked child
+inherits no threads, so it connects like any other process.  Calls simply wait during these changes.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
@@ -23,13 +22,19 @@ from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.ipc.client import IPCClient
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.member import EmbeddedMember
+from comitia.embedded.takeover import StartLock, Takeover
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.storage.durable_state import DirectoryLocked
+from comitia.system.logging import Logger
 
 POLL_S = 0.02
 CONNECT_TIMEOUT_S = 30.0
-"""How long to wait for the process that has locked the directory to open its socket."""
+"""How long to wait for a process that has locked the directory, and starts no member there."""
+OUTDATED_PAUSE_S = 1.0
+"""When the member stops, a process with older code lets the others start it first."""
+
+log = Logger("comitia.embedded")
 
 _all: WeakSet[MemberAccess] = WeakSet()
 
@@ -39,6 +44,7 @@ class OpenOptions:
     """The class and the settings that a program passed to `comitia.open`."""
 
     kind: type
+    version: int
     machine: Callable[[], ObjectMachine] = field(compare=False)
     config: Config
     operated: bool
@@ -72,6 +78,7 @@ class MemberAccess:
         self._target: EmbeddedMember | IPCClient | None
         self._fork_mutexes: dict[int, threading.RLock] = {}
         self._reset()
+        Logger.to_logging = True
         self.users: WeakSet[object] = WeakSet()
         """The proxies that use this access, which ends when the last of them is closed."""
         self._open(options)
@@ -80,6 +87,7 @@ class MemberAccess:
 
     def _open(self, options: OpenOptions) -> None:
         self.options = options
+        self._takeover = Takeover(options.kind, options.version, Path(options.config.data))
         self._connecting = True
         if (failure := self._connect()) is not None:
             raise failure
@@ -243,20 +251,46 @@ class MemberAccess:
                 call.complete(NotExecuted("the call timed out before it was sent"))
 
     def _connect_or_start(self) -> EmbeddedMember | IPCClient:
-        until_s = time.monotonic() + CONNECT_TIMEOUT_S
-        directory = Path(self.options.config.data)
-        while not self._closed:
-            with contextlib.suppress(OSError):  # no member runs, or not yet
-                return IPCClient(directory, self._enqueue)
-            try:
-                options, restart = self.options, partial(self._enqueue, ())
-                return EmbeddedMember(options.machine(), options.config, options.operated, restart)
-            except DirectoryLocked:
-                if time.monotonic() > until_s:
-                    raise
-            self._expire_waiting()
-            time.sleep(POLL_S)
+        """Wait for as long as another process starts the member, which may load a large object."""
+        options, takeover = self.options, self._takeover
+        directory, began_s = Path(options.config.data), time.monotonic()
+        until_s = warn_s = began_s + CONNECT_TIMEOUT_S
+        with contextlib.closing(StartLock(directory)) as lock:
+            while not self._closed:
+                now_s = time.monotonic()
+                is_waiting = takeover.is_outdated and now_s < began_s + OUTDATED_PAUSE_S
+                with contextlib.suppress(OSError):  # no member runs, or not yet
+                    if takeover.may_connect(lock):
+                        return IPCClient(directory, self._enqueue)
+                    is_waiting = True
+                if is_waiting or not lock.acquire():
+                    until_s = time.monotonic() + CONNECT_TIMEOUT_S
+                elif (member := self._start(may_wait=time.monotonic() < until_s)) is not None:
+                    return member
+                if now_s > warn_s:
+                    warn_s = now_s + CONNECT_TIMEOUT_S
+                    log.warning(f"still waiting for {takeover.runner()}, which loads {directory}")
+                self._expire_waiting()
+                time.sleep(POLL_S)
         raise NotExecuted("it was closed")
+
+    def _start(self, may_wait: bool) -> EmbeddedMember | None:
+        """Start the member here; None if the directory is locked and the caller `may_wait`."""
+        options, takeover = self.options, self._takeover
+        try:
+            machine = options.machine()
+            member = EmbeddedMember(
+                machine, options.config, options.operated, self._enqueue, takeover.code
+            )
+        except DirectoryLocked:
+            if may_wait:
+                return None
+            raise
+        except Exception as error:
+            takeover.failure = str(error)
+            raise
+        takeover.failure = ""
+        return member
 
     def _expire_waiting(self) -> None:
         with self._mutex:

@@ -16,16 +16,18 @@ import dis
 import enum
 import importlib
 import inspect
+import os
 import re
 import sys
 import sysconfig
 from collections import ChainMap, UserDict, UserList, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from hashlib import blake2b
 from itertools import pairwise
 from operator import attrgetter, itemgetter
+from pathlib import Path
 from types import (
     BuiltinFunctionType,
     CodeType,
@@ -65,13 +67,14 @@ class Dependencies(NamedTuple):
     """The helpers and constants that the digest covers."""
 
 
-def dependencies(kind: type, function: Callable[..., Any], version: int) -> Dependencies:
+def dependencies(kind: type, function: object, version: int, imports: bool = True) -> Dependencies:
     """Return the dependencies of `function`, a method of the class `kind` in its `version`.
 
     The digest ignores comments, docstrings, line numbers, and the names of `function`, of local
-    variables and of `kind`.  It is comparable only within one version of Python.
+    variables and of `kind`.  It is comparable only within one version of Python.  Without
+    `imports`, it leaves out the modules that functions import.
     """
-    search = _Search(kind, version)
+    search = _Search(kind, version, imports)
     own = search.describe(function)
     search.complete()
     found = sorted(each for each in search.found if each[0] not in search.variables)
@@ -81,7 +84,20 @@ def dependencies(kind: type, function: Callable[..., Any], version: int) -> Depe
 
 def is_library_file(file: str) -> bool:
     """Return whether the module in `file` is built in, of the standard library, or installed."""
-    return not file or file.startswith(_STANDARD_LIBRARY) or bool(_INSTALLED.search(file))
+    if not file or file.startswith(_STANDARD_LIBRARY) or _INSTALLED.search(file):
+        return True
+    return any(file in _installed_in(each) for each in sys.path if file.startswith(str(each)))
+
+
+@cache
+def _installed_in(directory: str) -> frozenset[str]:
+    """Return the files that `pip install --target` has put there, perhaps beside the program."""
+    files: set[str] = set()
+    for record in Path(directory).glob("*.dist-info/RECORD"):
+        with suppress(OSError, ValueError):
+            lines = record.read_text("utf-8").splitlines()
+            files |= {os.path.join(directory, line.partition(",")[0]) for line in lines}
+    return frozenset(files)
 
 
 def _hashed(*parts: object) -> str:
@@ -91,8 +107,8 @@ def _hashed(*parts: object) -> str:
 class _Search:
     """Describes values so that equal ones have equal descriptions in every process."""
 
-    def __init__(self, kind: type, version: int) -> None:
-        self._kind, self._version = kind, version
+    def __init__(self, kind: type, version: int, imports: bool) -> None:
+        self._kind, self._version, self._imports = kind, version, imports
         self._package = kind.__module__.partition(".")[0]
         self.found: set[tuple[str, str]] = set()
         """The name and the description of each dependency."""
@@ -182,7 +198,9 @@ class _Search:
             return ""
         if (key := (id(value), depth, whole)) not in self._described:  # values may form cycles
             inner = partial(self.describe, depth=depth + 1)
-            self._described[key] = self._describe_compound(value, inner, whole), value
+            self._described[key] = "", value
+            with suppress(Exception):  # a lazy proxy may raise anything, and is not compared then
+                self._described[key] = self._describe_compound(value, inner, whole), value
         return self._described[key][0]
 
     def _describe_compound(self, value: Any, inner: Describe, whole: bool) -> str:
@@ -263,7 +281,7 @@ class _Search:
                     self._attributes.add(name)
                 elif step.opname in ("LOAD_GLOBAL", "LOAD_NAME") and name in namespace:
                     self._depend(name, namespace[name], following.opname not in _ATTRIBUTE_LOADS)
-                elif step.opname == "IMPORT_NAME":
+                elif step.opname == "IMPORT_NAME" and self._imports:
                     with suppress(Exception):  # the command fails likewise, if it gets that far
                         relative = "." * steps[at - 2].argval + name
                         module = importlib.import_module(relative, namespace.get("__package__"))

@@ -6,6 +6,7 @@ On an ordinary instance the methods work as usual, so the class can be tested wi
 from __future__ import annotations
 
 import inspect
+import time
 from collections.abc import Callable, Mapping
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
@@ -15,6 +16,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 S = TypeVar("S")
+
+IMPORTED_S = time.time()
+"""About when this process began to load its code: see `takeover.py`."""
 
 
 class BoundMethod(Generic[P, R_co]):
@@ -97,6 +101,7 @@ class ReplicatedMethod(Generic[P, R_co]):
             name = function.__qualname__
             raise TypeError(f"{name}: versions are 1, 2, 3, ..., and `older` has earlier ones")
         self.function, self.since = function, since
+        self.defined_s = time.time()
         self.bodies = sorted(bodies.items(), reverse=True)
         self.__doc__, self.__name__ = function.__doc__, function.__name__
         self.__wrapped__ = function

@@ -62,12 +62,15 @@ def open(
     given |= {"tls": None if tls is None else os.fspath(tls), "unprotected": unprotected}
     given["initial_cluster_state"] = initial_cluster_state
     config, operated = settings(name or kind.__qualname__, Path(data).absolute(), given)
-    if (size := len(ObjectMachine(made).serializer.pack_checked(made))) > MAX_BYTES:
+    machine = ObjectMachine(made)
+    if (size := len(machine.serializer.pack_checked(made))) > MAX_BYTES:
         raise ValueError(
             f"a new {kind.__qualname__} has {size:,} bytes, at most {MAX_BYTES:,} can be sent at "
             "once: begin with less, and add the rest by commands"
         )
-    access = open_access(OpenOptions(kind, lambda: ObjectMachine(make()), config, operated))
+    version = machine.supported_level
+    options = OpenOptions(kind, version, lambda: ObjectMachine(make()), config, operated)
+    access = open_access(options)
     return cast(T, ObjectProxy(access, kind, (reopen, (make, config.data, name, given))))
 
 

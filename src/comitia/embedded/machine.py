@@ -79,6 +79,15 @@ class OutdatedCode(Error, ValueError):
     """This member's code cannot execute a committed command, so the member must stop."""
 
 
+def too_new_message(kind: type, stored: int, own: int) -> str:
+    """Return why version `own` of the class `kind` refuses data of the version `stored`."""
+    return (
+        f"the data are of {kind.__qualname__} version {stored}, and this is version {own}: start "
+        f"the newer code; to take that back, deploy the earlier behaviour as version {stored + 1} "
+        "(docs/web-service.md#take-a-deploy-back)"
+    )
+
+
 CHUNK = 1 << 20
 MAX_INLINE_ENTRIES = 10_000
 """An object with more entries than this is serialized in a forked child."""
@@ -359,7 +368,7 @@ class ObjectMachine:
         serialized, and `shape` is the class version that created it.
         """
         if level > self.supported_level:
-            raise OutdatedCode(self._too_new_message(level))
+            raise OutdatedCode(too_new_message(self.kind, level, self.supported_level))
         if not self.level:
             self.object, self.shape = self.unpack_object(begin, is_released=not signature), shape
         elif level > self.level:
@@ -409,10 +418,6 @@ class ObjectMachine:
             self.upgrade_failure = ""
         self.level, self.shape = level, shape
         self._checked.clear()
-
-    def _too_new_message(self, level: int) -> str:
-        name = self.kind.__qualname__
-        return f"the data are of {name} version {level}, and this is version {self.supported_level}"
 
     def refusal(self, word: bytes, level: int) -> str | None:
         """Return why the method named `word` is unavailable in class version `level`, or None."""
@@ -584,8 +589,8 @@ class ObjectMachine:
         rest = iter(chunks)
         try:
             head = decode_head(next(rest, b""))
-            if max(head.level, head.shape) > self.supported_level:
-                raise DecodeError(self._too_new_message(max(head.level, head.shape)))
+            if (stored := max(head.level, head.shape)) > self.supported_level:
+                raise DecodeError(too_new_message(self.kind, stored, self.supported_level))
             self.coordination.restore(islice(rest, head.beside))
             with gc.paused():  # the collector would examine all objects again and again
                 instance = self.unpack_object(b"".join(rest), head.is_released)

@@ -16,7 +16,7 @@ import selectors
 import socket
 import threading
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
@@ -35,6 +35,7 @@ from comitia.embedded.schema_check import SchemaCheck
 from comitia.embedded.serialization import SchemaUsage
 from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.embedded.stall_detection import StallDetector
+from comitia.embedded.takeover import CODE, LEAVE, LoadedCode
 from comitia.embedded.upgrades import UpgradeFailed, examine
 from comitia.errors import Error
 from comitia.machines.exactly_once import NOT_KEPT
@@ -82,13 +83,15 @@ class EmbeddedMember:
         machine: ObjectMachine,
         config: Config,
         operated: bool,
-        restart: Callable[[], None] = lambda: None,
+        restart: Callable[[Collection[PendingCall]], None] | None = None,
+        code: LoadedCode | None = None,
     ) -> None:
         """Start the cluster member in a new thread, and wait until it has restored the object.
 
         This does not wait for the other members.  If `operated` is true, tools such as `comitia
-        status` can reach the member.  If the member gets a new ID or is displaced, it stops and
-        calls `restart`, which must start another.  Raises an exception if the data directory is
+        status` can reach the member.  If the member gets a new ID, is displaced, or leaves for a
+        process with newer `code`, it stops, and passes the calls that it has not executed to
+        `restart`, which must find or start another.  Raises an exception if the data directory is
         locked or damaged, or if a port is in use.
         """
         Logger.to_logging = True
@@ -100,6 +103,9 @@ class EmbeddedMember:
         self._service.gate.on_change.append(self._on_gate)
         self._config, self._operated = config, operated
         self._restart, self._must_restart = restart, False
+        self._code = code
+        self._leaving: asyncio.Task[None] | None = None
+        self._has_left = asyncio.Event()
         self._queries: deque[PendingCall] = deque()
         self._commands: deque[PendingCall] = deque()
         self._rounds = CallerRounds(self._submit_queued, self._service.is_distant)
@@ -141,14 +147,13 @@ class EmbeddedMember:
             self._queries.append(call)
             due = True
         if self._ended is not None:
-            error_type, why = self._ended
-            call.complete(error_type(why))
+            self._give_back(self._take_queued())
         elif due and not self._waking:
             try:
                 self._waking = True
                 self._loop.call_soon_threadsafe(self._submit_queued)
-            except RuntimeError:  # it has just been closed
-                call.complete(server.MemberClosed("it was closed"))
+            except RuntimeError:  # it has just been closed, and `_disconnect` has found the call
+                return
             except BaseException:  # from a signal handler; other callers rely on this wake-up
                 self._loop.call_soon_threadsafe(self._submit_queued)
                 raise
@@ -195,9 +200,6 @@ class EmbeddedMember:
                 self._ready.set_exception(error)
             elif error is not self._failure:  # otherwise the host has reported it
                 log.error("the member stops", error=repr(error))
-        else:
-            if self._must_restart:
-                self._restart()
 
     @property
     def _failure(self) -> BaseException | None:
@@ -244,7 +246,10 @@ class EmbeddedMember:
         starting = asyncio.ensure_future(self._start(member, listen))
         loaded = asyncio.ensure_future(self._restored.wait())
         closing = asyncio.ensure_future(self._closing.wait())
-        restarts = [asyncio.ensure_future(event.wait()) for event in member.restart_requests]
+        restarts = [
+            asyncio.ensure_future(each.wait())
+            for each in (*member.restart_requests, self._has_left)
+        ]
         maintaining: asyncio.Task[None] | None = None
         try:
             await asyncio.wait({starting, loaded}, return_when=asyncio.FIRST_COMPLETED)
@@ -263,11 +268,10 @@ class EmbeddedMember:
                 maintaining.result()
             self._must_restart = not closing.done()
             maintaining.cancel()
-            await self._drain()
-            if host.started and not host.admission.displaced:
-                await self._snapshots.finish()
+            if not self._has_left.is_set():
+                await self._save_results()
         finally:
-            for task in (starting, loaded, closing, maintaining, *restarts):
+            for task in (starting, loaded, closing, maintaining, self._leaving, *restarts):
                 if task is not None:
                     task.cancel()
             await asyncio.wait({starting})
@@ -376,8 +380,8 @@ class EmbeddedMember:
             self.machine.mutation_check.find_culprits()
             self._loop.call_soon(self._submit_queued)
 
-    async def _drain(self) -> None:
-        """Before shutdown: stop submitting calls, and wait up to DRAIN_S for the submitted ones.
+    async def _save_results(self) -> bool:
+        """Before a shutdown, finish the submitted calls and take a snapshot; False if that fails.
 
         Calls that were not submitted are left for the process that runs the member next.
         """
@@ -385,6 +389,31 @@ class EmbeddedMember:
         until_s = self._loop.time() + DRAIN_S
         while any(call.submitted for call in self._in_flight) and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
+        host = self._host
+        assert host is not None
+        return not host.started or host.admission.displaced or await self._snapshots.finish()
+
+    def _answer_successor(self, call: PendingCall) -> None:
+        """Answer a query of `takeover.py`."""
+        if call.command[0] == CODE:
+            assert self._code is not None
+            version = max(self.machine.level, self.machine.shape)
+            self._complete(call, server.encode((self._code.with_paths(), version)))
+        elif not call.left_s:
+            self._complete(call, NotExecuted("it has answered too late"))
+        elif self._leaving is None:  # otherwise the end of the connection is the answer
+            self._leaving = asyncio.ensure_future(self._leave(call))
+
+    async def _leave(self, call: PendingCall) -> None:
+        """Stop for a process with newer code, unless that would execute old commands again."""
+        was_serving = self._serving
+        if await self._save_results():
+            self._complete(call, b"")
+            self._has_left.set()
+        else:
+            self._complete(call, NotExecuted("it cannot save its results, as its log explains"))
+            self._serving, self._leaving = self._serving or was_serving, None
+            self._submit_queued()
 
     async def _start_serving(self) -> None:
         """Accept calls from other processes on the Unix socket, and signal that startup is done.
@@ -404,13 +433,12 @@ class EmbeddedMember:
 
     def _submit_remote(self, calls: Sequence[PendingCall]) -> None:
         """Queue `calls` that another process has sent over the Unix socket, for execution."""
+        if self._ended is not None:
+            self._give_back(calls)
+            return
         for call in calls:
             (self._commands if call.kind == "command" else self._queries).append(call)
-        if self._ended is not None:
-            error_type, why = self._ended
-            for call in calls:
-                call.complete(error_type(why))
-        elif self._queries or self._rounds.due(len(self._commands)):
+        if self._queries or self._rounds.due(len(self._commands)):
             self._submit_queued()
 
     def _submit_queued(self) -> None:
@@ -419,6 +447,8 @@ class EmbeddedMember:
         While the replicated service applies backpressure, the calls stay in their queues.
         """
         self._waking = False  # first, so that later callers wake the loop again
+        if self._ended is not None:
+            return
         if self._queries:
             self._submit_calls(self._queries)
         if self._commands and self._rounds.due(len(self._commands)):
@@ -452,7 +482,10 @@ class EmbeddedMember:
             command = call.command
             method = command[0].startswith(b".")
             if method and (why := machine.refusal(command[0], level)) is not None:
-                self._complete(call, NotExecuted(why))
+                if command[0] in (CODE, LEAVE):
+                    self._answer_successor(call)
+                else:
+                    self._complete(call, NotExecuted(why))
             elif damaged:
                 waiting.append(call)
             elif call.kind == "local" and is_change_query(command):
@@ -488,8 +521,9 @@ class EmbeddedMember:
 
     def _resubmit(self, call: PendingCall) -> None:
         """Queue `call` again, after asking whether the other members can deserialize it."""
-        self._commands.append(call)
-        self._submit_queued()
+        if self._ended is None:
+            self._commands.append(call)
+            self._submit_queued()
 
     def _done(self, call: PendingCall, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
         if call.kind == "command":
@@ -507,7 +541,8 @@ class EmbeddedMember:
         if now_s < self._next_deadline_s:
             return  # an earlier timer was here and has set another one
         for call in [call for call in self._in_flight if call.deadline_s <= now_s]:
-            self._fail(call, self._timeout_reason())
+            error = NotExecuted if self._withdraw(call) else OutcomeUnknown
+            self._complete(call, error(self._timeout_reason()))
         self._next_deadline_s = min((call.deadline_s for call in self._in_flight), default=math.inf)
         if self._in_flight:
             self._loop.call_at(self._next_deadline_s, self._expire_calls)
@@ -529,13 +564,35 @@ class EmbeddedMember:
             return f"no answer from a quorum in time: {named} cannot be reached"
         return "no answer from a quorum in time"
 
-    def _fail(
-        self, call: PendingCall, why: str, not_executed: type[Exception] = NotExecuted
-    ) -> None:
-        if call.retryable or self._service.withdraw(call.command, NOOP):
-            self._complete(call, not_executed(why))
-        else:
-            self._complete(call, OutcomeUnknown(why))
+    def _withdraw(self, call: PendingCall) -> bool:
+        """Return whether `call` has had no effect, and never will."""
+        return call.retryable or self._service.withdraw(call.command, NOOP)
+
+    def _take_queued(self) -> list[PendingCall]:
+        """Empty the queues.  Several threads may do so at once, and each call goes to one."""
+        calls: list[PendingCall] = []
+        for queue in (self._queries, self._commands):
+            with contextlib.suppress(IndexError):
+                while True:
+                    calls.append(queue.popleft())
+        return calls
+
+    def _give_back(self, calls: Sequence[PendingCall]) -> None:
+        """After the end, fail unexecuted `calls`, or pass this process's to the next member."""
+        assert self._ended is not None
+        error_type, why = self._ended
+        restart = self._restart if self._must_restart else None
+        own = []
+        for call in calls:
+            if restart is None or isinstance(call, server.RemoteCall):
+                call.complete(error_type(why))
+            elif not call.done:
+                if call.command[0].startswith(b"."):
+                    call.command = call.command[:3]  # without what `to_log_command` has added
+                call.submitted = False
+                own.append(call)
+        if restart is not None:
+            restart(own)
 
     def _complete(self, call: PendingCall, reply: Reply | Exception) -> None:
         self._in_flight.pop(call, None)
@@ -548,9 +605,13 @@ class EmbeddedMember:
         message = "the member starts again" if self._must_restart else "it was closed"
         if why is not None:
             message = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
+        calls = dict.fromkeys((*self._in_flight, *self._take_queued()))  # some are in both
         self._ended = kind, message
-        for call in (*self._in_flight, *self._queries, *self._commands):
-            self._fail(call, message, kind)
+        self._in_flight.clear()
+        for call in calls:
+            if not self._withdraw(call):
+                call.complete(OutcomeUnknown(message))
+        self._give_back([*calls, *self._take_queued()])
         for connection in self._connections:
             connection.send_goodbye()
         until_s = self._loop.time() + DISCONNECT_S

@@ -93,12 +93,12 @@ class SnapshotSchedule:
         is_supplying = any(map(self._snapshots.is_supplying, (*view.voters, *view.learners)))
         return not (self._snapshots.running or is_supplying or self._storage.space_warning)
 
-    async def finish(self) -> None:
-        """At a shutdown, take the last snapshot, and wait until the log begins with it."""
+    async def finish(self) -> bool:
+        """Take the last snapshot, and wait until the log begins with it; False if that fails."""
         local, compaction = self._local, self._compaction
         slot, until_s = local.applied, time.monotonic() + SNAPSHOT_S
         if self._is_postponed or slot <= local.snapshot_slot:
-            return
+            return True
         warning = asyncio.get_running_loop().call_later(
             WARN_AFTER_S, log.warning, "the shutdown waits for a snapshot: the object is large"
         )
@@ -108,3 +108,4 @@ class SnapshotSchedule:
                 break  # the reason has been logged
             await asyncio.sleep(POLL_S)
         warning.cancel()
+        return local.snapshot_slot >= slot

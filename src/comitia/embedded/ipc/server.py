@@ -17,7 +17,7 @@ import os
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -107,6 +107,12 @@ class MemberClosed(NotExecuted):
     """The member is shutting down; the call can be retried once another process takes over."""
 
 
+class RemoteCall(PendingCall):
+    """A call of another process, which sends it again by itself if the member closes."""
+
+    __slots__ = ()
+
+
 class FrameBuffer:
     """A reusable receive buffer that splits a byte stream into length-prefixed frames."""
 
@@ -147,7 +153,7 @@ class IPCConnection(asyncio.BufferedProtocol):
     """The server side of a Unix-socket connection, on which another process sends calls."""
 
     def __init__(
-        self, submit: Callable[[list[PendingCall]], None], connections: set[IPCConnection]
+        self, submit: Callable[[Sequence[PendingCall]], None], connections: set[IPCConnection]
     ) -> None:
         """Create the handler of one connection, which passes incoming calls to `submit`.
 
@@ -181,7 +187,7 @@ class IPCConnection(asyncio.BufferedProtocol):
                 self.abort()
                 return
             calls.append(
-                PendingCall(kind, command, deadline_s - now_s, partial(self._on_reply, number))
+                RemoteCall(kind, command, deadline_s - now_s, partial(self._on_reply, number))
             )
         if calls:
             self._due += len(calls)
