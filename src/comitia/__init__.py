@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from comitia.coordination.connect_by_url import connect
     from comitia.coordination.errors import Lost, NotAcquired, Unreachable, Unsupported
     from comitia.embedded.decorators import command, query
-    from comitia.embedded.determinism import caller, now, random
+    from comitia.embedded.determinism import caller, now, random, uuid
     from comitia.embedded.errors import NotDeterministic, NotExecuted, OutcomeUnknown
     from comitia.embedded.lifecycle import close, open, version_of
     from comitia.embedded.timeouts import within
@@ -42,6 +42,7 @@ _WHERE = {
     "open": "comitia.embedded.lifecycle",
     "query": "comitia.embedded.decorators",
     "random": "comitia.embedded.determinism",
+    "uuid": "comitia.embedded.determinism",
     "version_of": "comitia.embedded.lifecycle",
     "within": "comitia.embedded.timeouts",
 }
@@ -63,6 +64,7 @@ __all__ = [
     "open",
     "query",
     "random",
+    "uuid",
     "version_of",
     "within",
 ]

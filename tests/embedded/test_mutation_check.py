@@ -82,16 +82,6 @@ def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, m
     assert repaired.where == ("attribute count",)
 
 
-@pytest.mark.skipif(not CAN_FORK, reason="this system does not copy processes safely")
-def test_a_large_object_is_looked_at_in_a_copy_of_the_process(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(mutation_check, "MAX_INLINE_ENTRIES", 1)
-    with comitia.open(Seen, tmp_path) as seen:
-        seen.see("b"), seen.see("c")
-        seen.of("a")
-        while NAMED not in caplog.text:
-            time.sleep(0.01)
-
-
 @dataclasses.dataclass
 class Order:
     item: str

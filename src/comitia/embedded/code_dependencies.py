@@ -93,8 +93,8 @@ def is_library_file(file: str) -> bool:
 def _installed_in(directory: str) -> frozenset[str]:
     """Return the files that `pip install --target` has put there, perhaps beside the program."""
     files: set[str] = set()
-    for record in Path(directory).glob("*.dist-info/RECORD"):
-        with suppress(OSError, ValueError):
+    with suppress(OSError, ValueError):
+        for record in Path(directory).glob("*.dist-info/RECORD"):
             lines = record.read_text("utf-8").splitlines()
             files |= {os.path.join(directory, line.partition(",")[0]) for line in lines}
     return frozenset(files)

@@ -48,12 +48,30 @@ def is_of_earlier_release(signature: bytes) -> bool:
 
 @dataclass
 class _Replayed:
-    """The calls of one method that a member has executed again with changed code."""
+    """The calls of one method that a member has executed again, with other code or replies."""
 
-    change: str
     first_ms: int
     last_ms: int = 0
+    change: str = ""
     count: int = 0
+    """The calls that other code had executed."""
+    other_replies: int = 0
+
+    def describe(self, name: str) -> str:
+        made = f"made from {_utc(self.first_ms)} to {_utc(self.last_ms)}"
+        if not self.change:
+            return (
+                f"{name} has given another reply than the acknowledged one to {self.other_replies} "
+                f"of its calls, {made}, which were executed again because no snapshot had them.  "
+                "The object has the new results.  A command must not depend on the clock, chance, "
+                "the order of a set, files or the environment"
+            )
+        replies = f"; {self.other_replies} of the replies do" * bool(self.other_replies)
+        return (
+            f"{name} {self.change}.  No snapshot had {self.count} of its calls, {made}, so they "
+            "were executed again with this code, and their results may differ from the "
+            f"acknowledged ones{replies}"
+        )
 
 
 class CodeCheck:
@@ -64,7 +82,9 @@ class CodeCheck:
         self._dependencies = cache(partial(dependencies, kind))
         self.signature = cache(self._signature)
         """Returns the signature of a method's body in a version of the class."""
-        self._replayed: dict[str, _Replayed] | None = None
+        self.is_replaying = False
+        """Whether the member is executing acknowledged commands again."""
+        self._replayed: dict[str, _Replayed] = {}
         self.found = False
         """Whether changed code has run since the owner last reset this."""
 
@@ -79,16 +99,26 @@ class CodeCheck:
         if not (change := self._change(body, signature)):
             return True
         self.found = True
-        if self._replayed is None:
+        if not self.is_replaying:
             log.warning(
                 f"{name} {change}: this member executes it with other code than the member that "
                 f"was called, so their objects may differ from now on.  {ADVICE}"
             )
             return True
-        replayed = self._replayed.setdefault(name, _Replayed(change, time_ms))
+        replayed = self._note(name, time_ms)
+        replayed.change = change
         replayed.count += 1
-        replayed.last_ms = time_ms
         return False
+
+    def on_other_reply(self, name: str, time_ms: int) -> None:
+        """Note that the replay of a call at `time_ms` has not given the acknowledged reply."""
+        self.found = True
+        self._note(name, time_ms).other_replies += 1
+
+    def _note(self, name: str, time_ms: int) -> _Replayed:
+        replayed = self._replayed.setdefault(name, _Replayed(time_ms))
+        replayed.last_ms = time_ms
+        return replayed
 
     def _change(self, body: Callable[..., Any], signature: bytes) -> str:
         """Describe how `body` differs from the code with `signature`; "" if it does not."""
@@ -105,17 +135,12 @@ class CodeCheck:
 
     def begin_replay(self) -> None:
         """Collect the findings from now on: the member executes acknowledged commands again."""
-        self._replayed = {}
+        self.is_replaying, self._replayed = True, {}
 
     def end_replay(self) -> list[str]:
-        """Return one message for each method whose calls were executed again with changed code."""
-        replayed, self._replayed = self._replayed or {}, None
-        return [
-            f"{name} {each.change}.  No snapshot had {each.count} of its calls, made from "
-            f"{_utc(each.first_ms)} to {_utc(each.last_ms)}, so they were executed again with this "
-            "code, and their results may differ from the acknowledged ones"
-            for name, each in replayed.items()
-        ]
+        """Return one message for each method whose replayed calls had other code or replies."""
+        self.is_replaying = False
+        return [each.describe(name) for name, each in self._replayed.items()]
 
 
 def _utc(time_ms: int) -> str:

@@ -167,8 +167,8 @@ def command(method: Any = None, *, since: int = 1, older: OlderVersions | None =
     """Mark a method that changes its object; a replicated call returns once it is durable.
 
     Every member executes the method, so it must be deterministic: no files, no network, and
-    `comitia.now` and `comitia.random` instead of the clock and `random`.  Its exceptions reach the
-    caller.
+    `comitia.now`, `comitia.random` and `comitia.uuid` instead of the clock, `random` and `uuid4`.
+    Its exceptions reach the caller.
 
     For a new or changed method, `since` is the version of the class that introduces it.  Members
     use it once all of them run that version.  Until then they use `older`, which maps earlier

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import time
 from contextvars import ContextVar
+from hashlib import blake2b
 from random import Random
+from uuid import UUID, uuid4
 
 
 class ExecutionContext:
@@ -17,7 +19,7 @@ class ExecutionContext:
     Meanwhile, the methods of `instance` call each other as they were in `version` of its class.
     """
 
-    __slots__ = ("_token", "caller", "instance", "number", "rng", "time_ms", "version")
+    __slots__ = ("_token", "caller", "instance", "number", "rng", "time_ms", "uuids", "version")
 
     def __init__(
         self, time_ms: int, number: int, caller: str = "", instance: object = None, version: int = 0
@@ -25,6 +27,7 @@ class ExecutionContext:
         self.time_ms, self.number, self.caller = time_ms, number, caller
         self.instance, self.version = instance, version
         self.rng: Random | None = None
+        self.uuids = 0
 
     def __enter__(self) -> None:
         self._token = _context.set(self)
@@ -81,3 +84,17 @@ def random() -> Random:
     if context.rng is None:
         context.rng = Random(f"{context.time_ms} {context.number}")
     return context.rng
+
+
+def uuid() -> UUID:
+    """Return a new UUID that is the same on all members, as a replacement for `uuid.uuid4()`.
+
+    Those of one object's commands never repeat.  Not for secrets, since the log determines them.
+    """
+    context = _context.get()
+    if context is None:
+        return uuid4()
+    context.uuids += 1
+    # On PBFT, an upgrade has the time and the number of the last call, but another version.
+    seed = f"{context.time_ms} {context.number} {context.version} {context.uuids}"
+    return UUID(bytes=blake2b(seed.encode(), digest_size=16).digest(), version=4)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import PurePath
@@ -10,6 +11,8 @@ from traceback import walk_tb
 from comitia.embedded.serialization import Serializer
 
 MAX_TEXT = 10_000
+_PACKED_ORIGIN = re.compile(rb"(?:\xd9.|[\xa0-\xbf])in \S+ \([^()]*:\d+\)", re.S)
+"""Matches the result of `origin_of` as a string of MessagePack."""
 
 
 def pack_error(serializer: Serializer, error: BaseException, notes: Sequence[str] = ()) -> bytes:
@@ -40,3 +43,8 @@ def origin_of(error: BaseException) -> str:
     """Return where the handled `error` was raised, such as "in take (stock.py:12)"."""
     *_, (frame, line) = walk_tb(error.__traceback__)
     return f"in {frame.f_code.co_name} ({PurePath(frame.f_code.co_filename).name}:{line})"
+
+
+def without_origin(packed: bytes) -> bytes:
+    """Return a packed exception without its line number, so that it can be compared."""
+    return _PACKED_ORIGIN.sub(b"", packed)

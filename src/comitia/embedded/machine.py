@@ -28,15 +28,18 @@ from hashlib import blake2b
 from inspect import signature
 from itertools import chain, islice
 from typing import Any
+from zlib import crc32
 
 import msgspec
 
 from comitia.embedded import change_waiters
+from comitia.embedded.applied_index import AppliedIndex
+from comitia.embedded.chance_watch import ChanceWatch
 from comitia.embedded.code_digest import CodeCheck, is_of_earlier_release, signed_version
 from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
-from comitia.embedded.error_replies import origin_of, pack_error
+from comitia.embedded.error_replies import origin_of, pack_error, without_origin
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.fork_snapshot import run_in_fork
 from comitia.embedded.mutation_check import MutationCheck
@@ -155,6 +158,10 @@ class ObjectMachine:
         """The commands since the last COMPARE entry: see `divergence.py`."""
         self.mutation_check: MutationCheck | None = None
         """Detects queries that change the object."""
+        self.chance_watch = ChanceWatch(())
+        """Detects commands that use the clock or chance, after `watch_for_chance`."""
+        self.applied_index: AppliedIndex | None = None
+        """The file with the checksums of acknowledged replies, if this is a running member."""
         self.on_change: Callable[[bytes], None] = lambda topic: None
         """Gets each topic of `change_waiters.py` that may have changed."""
         self._functions = {b"." + name.encode(): method for name, method in self.methods.items()}
@@ -164,6 +171,12 @@ class ObjectMachine:
         """The `version` attribute of the class, 1 by default."""
         version = getattr(self.kind, "version", 1)
         return version if type(version) is int else 1
+
+    def watch_for_chance(self) -> None:
+        """Watch the next calls of each command, and of `upgrade`."""
+        commands = (each for each in self.methods.values() if isinstance(each, CommandMethod))
+        bodies = [body for each in commands for _, body in each.bodies]
+        self.chance_watch = ChanceWatch([*bodies, run_upgrade])
 
     def pack_object(self) -> bytes:
         """Serialize the object.  Raises SerializationError, which names the attribute at fault."""
@@ -200,7 +213,9 @@ class ObjectMachine:
         replies: list[Reply] = []
         for command in commands:
             self._number += 1
-            replies.append(self._execute(command))
+            replies.append(reply := self._execute(command))
+            if self.applied_index is not None and (told is not None or self.code.is_replaying):
+                self._check_reply(self.applied_index, command[0], reply)
             if command[0] != b"DO":
                 self.on_change(change_waiters.OBJECT)
             elif not self.renews(command):
@@ -208,6 +223,16 @@ class ObjectMachine:
         if told is not None:
             told(replies)
         return replies
+
+    def _check_reply(self, executed: AppliedIndex, word: bytes, reply: Reply) -> None:
+        """Record a reply to a caller of this member, or compare a replay's with that record."""
+        if type(reply) is not bytes:
+            return
+        checksum = crc32(without_origin(reply) if reply[:1] == b"!" else reply)
+        if not self.code.is_replaying:
+            executed.record_reply(self._number, self.time_ms, checksum)
+        elif executed.reply_differs(self._number, self.time_ms, checksum):
+            self.code.on_other_reply(f"{self.kind.__qualname__}{word.decode()}", self.time_ms)
 
     def _execute(self, command: Command) -> Reply:
         if command[0] == b"DO":
@@ -403,7 +428,10 @@ class ObjectMachine:
     def upgrade(self, instance: Any, level: int) -> str:
         """Upgrade `instance`, the object or its copy, to `level`; return why that fails, or ""."""
         with ExecutionContext(self.time_ms, self._number, "", instance, level):
-            return run_upgrade(instance, self.shape)
+            if run_upgrade not in self.chance_watch.calls_left:
+                return run_upgrade(instance, self.shape)
+            name = f"{self.kind.__qualname__}.upgrade"
+            return str(self.chance_watch.call(name, run_upgrade, (instance, self.shape), {}))
 
     def give_up_upgrade(self, failure: str) -> None:
         """Stay at the present version, until the member starts again."""
@@ -445,7 +473,11 @@ class ObjectMachine:
         with ExecutionContext(time_ms, self._number, "", self.object, self.level or 1):
             try:
                 args, kwargs = given()
-                result = body(self.object, *args, **kwargs)
+                if body in self.chance_watch.calls_left:
+                    name = method.function.__qualname__
+                    result = self.chance_watch.call(name, body, (self.object, *args), kwargs)
+                else:
+                    result = body(self.object, *args, **kwargs)
                 return b"=" + self.serializer.pack(result)
             except BaseException as error:  # noqa: BLE001 - it is the caller's answer
                 if isinstance(error, MemoryError) and isinstance(method, CommandMethod):

@@ -68,8 +68,8 @@ DISCONNECT_S = 1.0
 """How long a shutdown waits for other processes to read their last replies; one may be paused."""
 DAMAGED = "the object of this member differs from that of the others, and awaits repair"
 WAY_BACK = (
-    "To get those results back, start the member with the earlier code before it executes another "
-    "command, and end it by comitia.close"
+    "If the code has changed, you get those results back by starting the member with the earlier "
+    "code before it executes another command, and ending it by comitia.close"
 )
 
 log = Logger("comitia.embedded")
@@ -99,6 +99,7 @@ class EmbeddedMember:
         machine.can_fork = fork_snapshot.CAN_FORK
         machine.alone = not config.members
         machine.mutation_check = MutationCheck(machine)
+        machine.watch_for_chance()
         self._service = ObjectService(machine, lambda slot: self._snapshots.never_replay(slot))
         self._service.gate.on_change.append(self._on_gate)
         self._config, self._operated = config, operated
@@ -299,7 +300,7 @@ class EmbeddedMember:
         """Once the snapshot is loaded, apply the log as far as the last run had."""
         if not self._restored.is_set():
             assert self._host is not None
-            applied_index = self._service.applied_index = AppliedIndex(Path(self._config.data))
+            applied_index = self.machine.applied_index = AppliedIndex(Path(self._config.data))
             self.machine.code.begin_replay()
             applied_index.replay(self._host, self._host.apply, self.machine.alone)
             for change in self.machine.code.end_replay():
@@ -357,7 +358,7 @@ class EmbeddedMember:
                     self._service.contents.compare_soon()
 
     async def _confirm(self) -> None:
-        """After a replay with changed code, serve only once the others have compared the object.
+        """After a doubtful replay, serve only once the others have compared the object.
 
         If a majority still has the acknowledged results, this member fetches their object.
         """

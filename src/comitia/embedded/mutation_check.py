@@ -4,22 +4,19 @@ A query runs on only one member, so a modification would make the members diverg
 
 The first calls of each query are checked, and later calls are sampled so that checks take about 1%
 of the time.  If a query has changed the object, the change is undone, and every later call of that
-query is checked.  A large object is checked in a forked child, and its changes are not undone.
-`divergence.py` finds the changes that this module misses.
+query is checked.  A large object is not checked; the comparison of the members finds what this
+module misses.
 """
 
 from __future__ import annotations
 
-import asyncio
 import reprlib
-import signal
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
 from comitia.embedded.serialization import UNREADABLE, SerializationError, TooManyEntries
 from comitia.machines.state_machine import Command
 from comitia.system.logging import Logger
@@ -32,13 +29,9 @@ ALWAYS_CHECKED = 20
 PAUSE_FACTOR = 100
 """After a check, sampling pauses for this multiple of the check's duration."""
 MAX_INLINE_ENTRIES = 10_000
-"""An object with more entries than this is checked in a forked child."""
-POLL_S = 0.02
-"""How often the member polls the forked child for its result."""
+"""An object with more entries than this is not checked."""
 REMEMBERED, REMEMBERED_BYTES = 256, 1000
 """How many recent queries are kept for `find_culprits`, and the maximum size of each."""
-FORK_TIMEOUT_S = 60
-"""The forked child is killed after this time: it may hang on a mutex of another thread."""
 
 log = Logger("comitia.embedded")
 
@@ -55,7 +48,6 @@ class MutationCheck:
         self._mutating: set[bytes] = set()
         self._next_check_s = 0.0  # no checks before this time
         self._large = False
-        self._fork_task: asyncio.Task[None] | None = None
         self.found = False
         """Whether a query has changed the object since the last comparison."""
         self.recent: dict[tuple[bytes, ...], None] = {}
@@ -74,7 +66,7 @@ class MutationCheck:
         if word in self._mutating:
             return self._check(command, call)
         first = self._seen[word] < ALWAYS_CHECKED and not self._large
-        if self._fork_task is not None or (time.monotonic() < self._next_check_s and not first):
+        if time.monotonic() < self._next_check_s and not first:
             return call()
         self._seen[word] += 1
         began_s = time.monotonic()
@@ -101,8 +93,6 @@ class MutationCheck:
             return call()
         except TooManyEntries:
             self._large = True
-            if self._fork_task is None and CAN_FORK and command[0] not in self._mutating:
-                self._check_in_fork(command, call)
             return call()
         reply = call()
         if self._state() != before:
@@ -116,35 +106,6 @@ class MutationCheck:
             return self._machine.serializer.pack(self._machine.object)
         except SerializationError:
             return b""
-
-    def _check_in_fork(self, command: Command, call: Callable[[], bytes]) -> None:
-        def work() -> bytes:
-            signal.signal(signal.SIGALRM, signal.SIG_DFL)
-            signal.alarm(FORK_TIMEOUT_S)
-            before = self._state()
-            call()
-            return b"changed" if self._state() != before else b""
-
-        try:
-            pieces = run_in_fork(work)
-        except OSError as error:  # too little memory, for instance
-            log.debug("queries are not checked", reason=str(error))
-        else:
-            self._fork_task = asyncio.ensure_future(self._await_fork(command, pieces))
-
-    async def _await_fork(self, command: Command, pieces: Iterator[bytes]) -> None:
-        began_s = time.monotonic()
-        try:
-            while (piece := next(pieces, None)) == b"":
-                await asyncio.sleep(POLL_S)
-            if piece is not None:
-                self._report(command)
-        except OSError as error:
-            log.debug("queries are not checked", reason=str(error))
-        finally:
-            now_s = time.monotonic()
-            self._next_check_s = now_s + PAUSE_FACTOR * (now_s - began_s)
-            self._fork_task = None
 
     def _report(self, command: Command) -> None:
         if command[0] in self._mutating:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from comitia.embedded.applied_index import AppliedIndex
 from comitia.embedded.machine import ObjectMachine
 from comitia.kernel import Slot
 from comitia.machines.state_machine import Command
@@ -38,7 +37,6 @@ class ObjectService(ReplicatedService):
         assert self.leases is not None
         self.leases.follows_levels = False  # they are the versions of the user's class
         self._object, self._take_snapshot = machine, take_snapshot
-        self.applied_index: AppliedIndex | None = None
 
     def is_distant(self) -> bool:
         """Return whether the other members are so far away that the network dominates latency.
@@ -49,9 +47,9 @@ class ObjectService(ReplicatedService):
         return 2 * round_trip_s > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        if self.member and self.applied_index is not None:
+        if self.member and (applied_index := self._object.applied_index) is not None:
             assert isinstance(self._node, Raft)
-            self.applied_index.record(self._node, slot)  # before any caller gets its reply
+            applied_index.record(self._node, slot)  # before any caller gets its reply
         super().apply(slot, value)
         if self._object.needs_snapshot:
             self._object.needs_snapshot = False

@@ -1,0 +1,154 @@
+"""Names the commands that read the clock or draw random numbers, which no replay can repeat.
+
+A profile function watches the first calls of each command.  It does not see what C code calls, as
+pydantic and msgspec do with default factories, so the newest records are examined for that.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import date, timedelta
+from functools import partial
+from itertools import islice, takewhile
+from pathlib import PurePath
+from traceback import walk_stack
+from types import FrameType
+from typing import Any
+
+import msgspec
+
+from comitia.embedded.code_dependencies import is_library_file
+from comitia.embedded.record_fields import attributes_of
+from comitia.system.logging import Logger
+
+WATCHED_CALLS = 10
+MAX_EVENTS = 10_000
+"""A long command is watched only for this many calls and returns, since that slows it down."""
+MAX_VALUES, NEWEST_ITEMS = 200, 3
+"""The search for new records visits this many values, and this many at the end of a container."""
+_WRAPPERS = ("uuid", "random", "secrets")
+"""The modules whose functions the message names, instead of the source that they use."""
+_HARMLESS = ("logging", "structlog", "loguru", "importlib", "sentry_sdk", "opentelemetry")
+"""The packages whose use of the clock does not reach the object."""
+_SUBSTITUTES = {"uuid": "comitia.uuid()", "time": "comitia.now()"}
+_SUBSTITUTES["datetime"] = "datetime.fromtimestamp(comitia.now(), UTC)"
+
+log = Logger("comitia.embedded")
+
+
+class ChanceWatch:
+    """Logs each use of a clock or of chance that it sees in a command, once."""
+
+    def __init__(self, bodies: Iterable[Callable[..., Any]]) -> None:
+        self.calls_left = dict.fromkeys(bodies, WATCHED_CALLS)
+        """The functions that `call` should execute, and how often."""
+        self._reported: set[tuple[str, str]] = set()
+
+    def call(
+        self, name: str, body: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> Any:
+        """Return `body(*args, **kwargs)`, which implements the method `name` of `args[0]`."""
+        if calls_left := self.calls_left.pop(body) - 1:
+            self.calls_left[body] = calls_left
+        found: dict[str, str] = {}
+        events, began_s, profiler = MAX_EVENTS, time.monotonic(), sys.getprofile()
+        start = sys._getframe()
+
+        def on_event(frame: FrameType, event: str, function: Any) -> None:
+            nonlocal events
+            if not (events := events - 1):
+                sys.setprofile(None)
+            if event == "c_call" and (source := _source(function)):
+                frames = takewhile(lambda each: each[0] is not start, walk_stack(frame))
+                with suppress(RecursionError):  # it would be raised in the command
+                    found.update(_use(source, [each for each, _ in frames]))
+
+        try:
+            if profiler is None:  # otherwise the program is measuring itself
+                sys.setprofile(on_event)
+            try:
+                result = body(*args, **kwargs)
+            finally:
+                if profiler is None:
+                    sys.setprofile(None)
+            with suppress(Exception):  # of the program's own properties
+                found.update(_stamped_fields([result, args[0]], began_s))
+            return result
+        finally:
+            for source, where in found.items():
+                self._report(name, source, where)
+
+    def _report(self, name: str, source: str, where: str) -> None:
+        if (name, source) not in self._reported:
+            self._reported.add((name, source))
+            substitute = _SUBSTITUTES.get(source.partition(".")[0], "comitia.random()")
+            log.error(
+                f"{name} calls {source} {where}, so it does something else at each member, and "
+                f"when a restart executes it again: use {substitute}, or pass the value to it"
+            )
+
+
+def _source(function: Any) -> str:
+    """Return the name of the built-in `function` if it is a clock or a source of chance, or ""."""
+    name, owner = getattr(function, "__name__", ""), getattr(function, "__self__", None)
+    if owner is time and name in ("time", "time_ns"):
+        return f"time.{name}"
+    if name in ("now", "utcnow", "today") and isinstance(owner, type) and issubclass(owner, date):
+        return f"datetime.{name}"
+    if owner is random.random.__self__:  # type: ignore[attr-defined]
+        return f"random.{name}"
+    return "os.urandom" if function is os.urandom or name == "generate_time_safe" else ""
+
+
+def _use(source: str, frames: list[FrameType]) -> dict[str, str]:
+    """Return what the program has called and where, given the stack from the innermost frame."""
+    packages = [str(each.f_globals.get("__name__")).partition(".")[0] for each in frames]
+    if not frames or any(each in _HARMLESS for each in packages):
+        return {}
+    for frame, package in zip(frames, packages, strict=True):
+        if package in _WRAPPERS:
+            source = f"{package}.{frame.f_code.co_name}"
+    written = (each for each in frames if not each.f_code.co_filename.startswith("<"))
+    own = next((at for at in written if not is_library_file(at.f_code.co_filename)), frames[-1])
+    return {source: f"({PurePath(own.f_code.co_filename).name}:{own.f_lineno})"}
+
+
+def _stamped_fields(roots: list[Any], began_s: float) -> Iterator[tuple[str, str]]:
+    """Yield the clocks that, as default factories, have filled a field since `began_s`."""
+    pending = deque(roots)
+    for _ in range(MAX_VALUES):
+        if not pending:
+            return
+        value = pending.popleft()
+        if isinstance(value, dict | list | tuple | deque):
+            newest = reversed(value.values() if isinstance(value, dict) else value)
+            pending += islice(newest, NEWEST_ITEMS)
+        elif not callable(value) and (attributes := attributes_of(value)):
+            pending += attributes.values()
+            for name, factory in _factories(type(value)):
+                source = _source(factory.func if isinstance(factory, partial) else factory)
+                if "time." in source and _is_recent(attributes.get(name), factory(), began_s):
+                    yield source, f"for the default of {type(value).__qualname__}.{name}"
+
+
+def _factories(kind: Any) -> Iterator[tuple[str, Any]]:
+    if issubclass(kind, msgspec.Struct):
+        fields = {each.name: each for each in msgspec.structs.fields(kind)}
+    else:
+        fields = getattr(kind, "__pydantic_fields__", getattr(kind, "__dataclass_fields__", {}))
+    return ((name, field.default_factory) for name, field in fields.items())
+
+
+def _is_recent(stamp: Any, now: Any, began_s: float) -> bool:
+    """Return whether the clock that now reads `now` has read `stamp` after `began_s`."""
+    if type(stamp) is not type(now) or type(now) is date:
+        return False
+    age = now - stamp
+    age_s = age / {timedelta: timedelta(seconds=1), int: 1e9}.get(type(age), 1)
+    return bool(0 <= age_s <= time.monotonic() - began_s)
