@@ -70,7 +70,7 @@ def test_a_member_that_lost_its_disk_is_replaced_without_a_restart_of_its_progra
     shutil.rmtree(members.data / "n2")
     emptied = members.open(2)
     said = operate("members", "replace", "n2", "--yes", "--node", members.http(1))
-    assert "n4 has taken the place of n2" in said
+    assert "a new disk has taken the place of n2" in said
     members.close(3)
     assert emptied.put("chair") == 8
 

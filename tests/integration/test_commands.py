@@ -125,11 +125,11 @@ def test_up_starts_a_killed_node_again_and_serves_without_a_lost_folder(tmp_path
     assert "n2 waits: n2 comes with an empty disk" in shown
     assert "comitia members replace n2" in shown
     node = ("--node", f"127.0.0.1:{port + 200}")
-    assert "n4 has taken the place of n2" in comitia("members", "replace", "n2", "--yes", *node)
+    assert "has taken the place of n2" in comitia("members", "replace", "n2", "--yes", *node)
     assert redis.Redis(port=port + 1).get("x") == b"1"
     down(process)
-    process, shown = up(data, port)  # what is n4 now lies in the directory of n2
-    assert "n4 ✔" in shown
+    process, shown = up(data, port)
+    assert "n2 ✔" in shown
     down(process)
 
 

@@ -80,12 +80,12 @@ def test_a_founder_that_has_served_alone_stops_and_is_replaced(tmp_path, protoco
         cluster.start(3)
         await_value(cluster, 2, b"first")
         status_shows("comitia members replace n1", *at(cluster, 1), code=1)
-        assert "n4 has taken" in comitia("members", "replace", "n1", "--yes", *at(cluster, 1))
+        assert "has taken" in comitia("members", "replace", "n1", "--yes", *at(cluster, 1))
         await_value(cluster, 1, b"first")
 
-        lose_disks(cluster, 1)  # the survivors now ask for n4
+        lose_disks(cluster, 1)  # the survivors now ask for its second ID
         await_refusal(cluster, 1, DISPLACED)
-        assert "n5 has taken" in comitia("members", "replace", "n1", "--yes", *at(cluster, 2))
+        assert "has taken" in comitia("members", "replace", "n1", "--yes", *at(cluster, 2))
         await_value(cluster, 1, b"first")
 
 

@@ -134,9 +134,9 @@ def add(machines: Machines, id: int, typed_at: int) -> None:
     machines.repeat(typed_at, command, f"n{id} is a voter")
 
 
-def replace_lost_disk(machines: Machines, machine: int, member: int, typed_at: int) -> None:
-    machines.lose_disk(machine)
-    machines.start(machine, serve(machine))
+def replace_lost_disk(machines: Machines, member: int, typed_at: int) -> None:
+    machines.lose_disk(member)
+    machines.start(member, serve(member))
     machines.repeat(typed_at, "comitia status", f"comitia members replace n{member}")
     command = line("comitia members replace n2").replace("n2", f"n{member}")
     said = machines.type(typed_at, command, code=None)
@@ -170,20 +170,20 @@ def test_three_machines_are_operated_from_any_of_them(machines):
     assert "n4 is no longer a member" in machines.type(4, block("comitia leader transfer n3"))
     machines.stop(4)
 
-    replace_lost_disk(machines, 2, member=2, typed_at=1)
-    replace_lost_disk(machines, 2, member=5, typed_at=2)
-    machines.assert_healthy(2, [1, 3, 6])
+    replace_lost_disk(machines, 2, typed_at=1)
+    replace_lost_disk(machines, 2, typed_at=2)
+    machines.assert_healthy(2, [1, 2, 3])
 
-    for id, zone in ((1, "a"), (6, "b"), (3, "c")):
+    for id, zone in ((1, "a"), (2, "b"), (3, "c")):
         machines.type(2, f"comitia members set n{id} --zone {zone}")
-    assert "in force" in machines.type(1, 'comitia quorums set "n1*n3 + n1*n6"')
+    assert "in force" in machines.type(1, 'comitia quorums set "n1*n3 + n1*n2"')
     assert "in force" in machines.type(2, line("comitia quorums set zones"))
 
-    assert "n6" in machines.type(1, "comitia verify")
+    assert "n2" in machines.type(1, "comitia verify")
     events = json.loads(machines.type(1, "comitia events --last 999 -o json"))
-    assert {event["node"] for event in events} == {1, 3, 6}
-    assert "n6 may have" in machines.type(3, "comitia doctor", code=None)
-    machines.type(1, "comitia log debug n6")
+    assert {event["node"] for event in events} == {1, 2002000, 3}
+    assert "n2 may have" in machines.type(3, "comitia doctor", code=None)
+    machines.type(1, "comitia log debug n2")
     assert "asyncio" in machines.type(1, "comitia profile n3 --seconds 0.2")
     assert "password" in machines.type(1, "COMITIA_PASSWORD_FILE= comitia log debug n3", code=1)
     assert "locked" in machines.type(2, "comitia lock run job --node 127.0.0.1 -- echo locked")
@@ -214,10 +214,10 @@ def test_one_machine_grows_to_three_and_is_replaced_after_the_loss_of_its_disk(m
     add(machines, 2, typed_at=1)
     add(machines, 3, typed_at=3)
     machines.assert_healthy(3, [1, 2, 3])
-    replace_lost_disk(machines, 1, member=1, typed_at=1)
+    replace_lost_disk(machines, 1, typed_at=1)
     machines.assert_healthy(1, [2, 3, 4])
 
     config.write_text(f'initial_cluster_state = "existing"\n{config.read_text()}')
-    replace_lost_disk(machines, 1, member=4, typed_at=2)
-    replace_lost_disk(machines, 3, member=3, typed_at=3)
+    replace_lost_disk(machines, 1, typed_at=2)
+    replace_lost_disk(machines, 3, typed_at=3)
     machines.assert_healthy(3, [2, 5, 6])

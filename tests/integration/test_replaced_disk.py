@@ -42,14 +42,14 @@ def test_one_command_replaces_a_member_that_lost_its_disk_under_load(
             assert f"n{lost} is in trouble" in asked["/readyz?verbose"][1]["error"]
             code, refused = call("GET", f"127.0.0.1:{cluster.http[lost]}", "/readyz?verbose")
             assert (code, "empty disk" in refused["error"]) == (503, True)
-            assert "n4 has taken the place" in comitia(
+            assert "a new disk has taken the place" in comitia(
                 "members", "replace", f"n{lost}", "--yes", *node
             )
             load.more()
         status_shows("HEALTHY, tolerates 1", *node)
         cluster.signal(lost, signal.SIGKILL)
-        cluster.start(lost)  # configured as before, it is n4
-        wait(lambda: (s := cluster.status(lost)) and s.node == 4 and s.leader, "n4")
+        cluster.start(lost)  # configured as before, it keeps its new ID
+        wait(lambda: (s := cluster.status(lost)) and s.instead_of and s.leader, "the node")
         cluster.signal(other, signal.SIGKILL)
         cluster.ids = [leader, lost]
         with Load(cluster) as more:
@@ -102,7 +102,7 @@ def test_caspaxos_replaces_a_member_whose_disk_was_lost_and_keeps_every_key(tmp_
         cluster.start(3)
         node = ("--node", f"127.0.0.1:{cluster.http[1]}")
         wait(lambda: (s := cluster.status(3)) and s.outside, "the node to be refused")
-        assert "n4 has taken the place" in comitia("members", "replace", "n3", "--yes", *node)
+        assert "has taken the place" in comitia("members", "replace", "n3", "--yes", *node)
         status_shows("HEALTHY, tolerates 1", *node)
         cluster.signal(2, signal.SIGKILL)
         for number in range(40):

@@ -46,7 +46,7 @@ def test_a_removed_member_returns_with_its_data_and_then_without(tmp_path):
         start(cluster, 3, empty=True)
         assert "members replace n3" in members(cluster, "add", "n3", *peer, code=1)
         members(cluster, "replace", "n3", via=3)
-        assert voters(cluster) == [1, 2, 4]
+        assert voters(cluster) == [1, 2, 3001000]
         assert cluster.client(3).get("key") == b"kept"
 
 
@@ -84,6 +84,6 @@ def test_a_new_member_takes_the_address_of_a_dead_one(tmp_path):
         assert cluster.client(1).set("key", "kept")
         start(cluster, 2, empty=True)
         members(cluster, "replace", "n2", via=2)
-        assert voters(cluster, via=2) == [1, 3, 4]
+        assert voters(cluster, via=2) == [1, 3, 2001000]
         status_shows("HEALTHY", *at(cluster, 2))
         assert cluster.client(2).get("key") == b"kept"

@@ -49,7 +49,7 @@ def test_a_member_keeps_its_zone_when_its_disk_is_replaced(cluster):
     wait(lambda: (status := cluster.status(3)) and status.outside, "the empty node")
     wait(lambda: cluster.leader() in (1, 2), "a leader among the others")
     comitia("members", "replace", "n3", "--yes", *node)
-    assert member(node, "n4").items() >= {"zone": "c", "priority": 0}.items()
+    assert member(node, "n3001000").items() >= {"zone": "c", "priority": 0}.items()
     assert member(node, "n1")["zone"] == "a"
 
 

@@ -20,6 +20,7 @@ from comitia import __version__
 from comitia.build_id import build_id, full_version
 from comitia.cli.support.environment import environment_warnings, print_warnings
 from comitia.cli.support.renamed_option import suggest_shown_flags
+from comitia.node.member_names import with_names
 from comitia.ops.errors import OperationError
 from comitia.system import gc as collector
 
@@ -98,7 +99,7 @@ class SubcommandGroup(click.Group):
             suggest_shown_flags(error)
             raise
         except OperationError as error:
-            raise click.ClickException(str(error)) from error
+            raise click.ClickException(with_names(str(error))) from error
 
     def main(self, *args: Any, **options: Any) -> Any:
         if os.getpid() == 1:

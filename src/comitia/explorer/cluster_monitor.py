@@ -13,6 +13,7 @@ import msgspec
 
 from comitia.node.admin.service_summary import ServiceSummary
 from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import name_number, with_names
 from comitia.ops.agreement import Agreement
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
 from comitia.ops.byzantine.trust import NoAgreement
@@ -66,7 +67,10 @@ class ClusterChange(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class ClusterView(msgspec.Struct, kw_only=True):
-    """The dashboard's view of a cluster: its current state and its recent changes."""
+    """The dashboard's view of a cluster: its current state and its recent changes.
+
+    Members appear with the numbers in their names, and not with their IDs.
+    """
 
     at_ms: int
     cluster: str = ""
@@ -184,7 +188,7 @@ class ClusterMonitor:
         else:
             self._changes += _leader_change(now_ms, outlook)
         self._before = now_ms, polled, outlook
-        lookout = outlook.reference
+        lookout, absent = outlook.reference, tuple(map(name_number, outlook.data.absent))
         self.view = ClusterView(
             at_ms=now_ms,
             cluster=lookout.cluster,
@@ -195,13 +199,13 @@ class ClusterMonitor:
             trust=outlook.trust,
             needs_gateway=isinstance(polled.found, ReplicaStatuses)
             and not polled.found.members_ask,
-            leader=lookout.leader,
+            leader=lookout.leader and name_number(lookout.leader),
             led=lookout.led,
             members=_members(polled, outlook),
-            quorums=quorum_lines(lookout, outlook.failed) + pin_lines(lookout),
+            quorums=[*map(with_names, quorum_lines(lookout, outlook.failed) + pin_lines(lookout))],
             cut=_broken_links(polled.found),
             notes=outlook.notes,
-            data=outlook.data,
+            data=msgspec.structs.replace(outlook.data, absent=absent),
             changes=list(self._changes),
             rates=list(self._rates),
             services=outlook.services,
@@ -246,7 +250,8 @@ def _leader_change(now_ms: int, outlook: ClusterHealth) -> list[ClusterChange]:
         return []
     if lookout.leader is None:
         return [ClusterChange(at_ms=now_ms, kind="nobody")]
-    return [ClusterChange(at_ms=now_ms, kind="leads", who=lookout.leader, epoch=lookout.epoch)]
+    who = name_number(lookout.leader)
+    return [ClusterChange(at_ms=now_ms, kind="leads", who=who, epoch=lookout.epoch)]
 
 
 def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[ClusterChange]:
@@ -258,7 +263,7 @@ def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[Cluste
         ("joined", set(now.members) - set(was.members)),
         ("left", set(was.members) - set(now.members)),
     ):
-        found += [ClusterChange(at_ms=now_ms, kind=kind, who=id) for id in sorted(ids)]
+        found += [ClusterChange(at_ms=now_ms, kind=kind, who=name_number(id)) for id in sorted(ids)]
     for kind, notes, others in (("over", was.notes, now.notes), ("note", now.notes, was.notes)):
         known = set(map(_kind_of, others))
         found += [
@@ -282,11 +287,11 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
     last = outlook.last_slot(polled.found)
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
     members = []
-    for zone, id in outlook.by_zone({*polled.found, *polled.failed, *outlook.members}):
+    for zone, id in outlook.by_zone(outlook.machines(polled.found, polled.failed)):
         status, trouble = polled.found.get(id), outlook.troubles.get(id, "")
         if status is None:
-            why = trouble or polled.failed.get(id, "")
-            members.append(MemberView(id=id, up=False, zone=zone, trouble=why))
+            why = with_names(trouble or polled.failed.get(id, ""))
+            members.append(MemberView(id=name_number(id), up=False, zone=zone, trouble=why))
             continue
         role = status.role
         if id in outlook.faulty:
@@ -297,13 +302,14 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
             role = "no member"
         elif id in lookout.learners:
             role = "learner"
+        leader = status.leader if outlook.byzantine is None else lookout.leader
         members.append(
             MemberView(
-                id=id,
+                id=name_number(id),
                 up=True,
                 zone=zone,
                 role=role,
-                leader=status.leader if outlook.byzantine is None else lookout.leader,
+                leader=leader and name_number(leader),
                 epoch=status.epoch,
                 committed=status.committed,
                 lag=max(0, last - status.applied) if status.led else None,
@@ -313,7 +319,7 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
                 version=status.full_version,
                 redis=polled.service_address(id, "redis") or "",
                 http=polled.where.get(id, ""),
-                trouble=trouble or status.outside or "",
+                trouble=with_names(trouble or status.outside or ""),
             )
         )
     return members
@@ -322,7 +328,7 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
 def _broken_links(found: dict[int, NodeStatus]) -> list[str]:
     """Return the broken network links between running nodes, as strings such as "1>2"."""
     return [
-        f"{id}>{peer.node}"
+        f"{name_number(id)}>{name_number(peer.node)}"
         for id, status in sorted(found.items())
         for peer in status.peers
         if peer.node in found and not peer.connected

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import name_number
 from comitia.ops.cluster_status import node_names
 from comitia.system.remedy import Remedy, Step, remedy
 
@@ -15,13 +16,16 @@ def bootstrap_risks(found: Mapping[int, NodeStatus], members: Collection[int]) -
     A list does no harm if it names a node that has left, or one that may not bootstrap: nobody
     bootstraps without all on the list.  `found` has the statuses of the nodes that have answered.
     """
-    current = {(found[id].instead_of or id) if id in found else id: id for id in members}
+    current = {
+        (found[id].instead_of or id) if id in found else name_number(id): id for id in members
+    }
     lists = {id: found[id].bootstraps_with for id in members if id in found}
     remedies = []
     for initial in sorted({each for each in lists.values() if each and {*each} < current.keys()}):
         ids = [current[configured] for configured in initial]
         if all(lists.get(id) in (initial, None) for id in ids):
             loss = "loses its disk, it" if len(ids) == 1 else "all lose their disks, they"
-            reason = f"if {node_names(ids)} {loss} will bootstrap a second cluster"
-            remedies.append(remedy(reason, *(Step("forbid bootstrap", id) for id in ids)))
+            names = [*map(name_number, ids)]
+            reason = f"if {node_names(names)} {loss} will bootstrap a second cluster"
+            remedies.append(remedy(reason, *(Step("forbid bootstrap", name) for name in names)))
     return remedies

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -10,6 +11,7 @@ from comitia.kernel.cluster_time import AGREE_MS, agreement
 from comitia.node.admin.fault_tolerance import no_answer_message
 from comitia.node.admin.service_summary import ServiceSummary, summarize_services
 from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import name_number, with_names
 from comitia.ops.agreement import Agreement, agreement_of, repair_notes
 from comitia.ops.byzantine.accusations import diagnoses, faulty_replicas, repaired_faults
 from comitia.ops.byzantine.agreed_status import (
@@ -21,7 +23,7 @@ from comitia.ops.byzantine.agreed_status import (
 from comitia.ops.byzantine.code_status import code_notes, missing_code
 from comitia.ops.byzantine.tolerance import tolerance_of
 from comitia.ops.quorum_report import missing_zones
-from comitia.ops.recovery_advice import RecoveryAdvice
+from comitia.ops.recovery_advice import RecoveryAdvice, has_lost_data, predecessor_of
 from comitia.quorums.rules import can_serve
 from comitia.system.operator_statistics import UNAVAILABLE
 from comitia.system.remedy import Remedy, Step, remedy
@@ -77,7 +79,12 @@ class ClusterHealth:
     def by_zone(self, ids: Iterable[int]) -> list[tuple[str, int]]:
         """Return these nodes with their zones, sorted; those without a zone come last."""
         pairs = [(self.reference.zones.get(f"n{id}", ""), id) for id in ids]
-        return sorted(pairs, key=lambda pair: (not pair[0], pair))
+        return sorted(pairs, key=lambda pair: (not pair[0], pair[0], name_number(pair[1]), pair[1]))
+
+    def machines(self, found: Collection[int], failed: Collection[int]) -> set[int]:
+        """Return an ID for each machine: that of the node that has answered, or of the member."""
+        ids = [*sorted(failed), *sorted(self.members, reverse=True), *found]
+        return {*{name_number(id): id for id in ids}.values(), *found}
 
     @property
     def alarms(self) -> set[str]:
@@ -125,8 +132,9 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     troubles = _troubles(reference, members, found, failed)
     serves = _serves(reference, found)
     advice = RecoveryAdvice(reference, found, troubles, serves)
-    if advice.needs_rescue:  # the handshake, which knows no quorums, has advised a replacement
-        troubles |= {id: f"n{id} has an empty or outdated disk" for id in advice.lost}
+    remedies = advice.remedies()
+    if remedies:  # they overrule the advice in the refusals of handshakes, which know no quorums
+        troubles |= {id: _cause_of_loss(id, troubles[id]) for id in advice.lost}
     copies, lost_votes = reference.copies, reference.failed_among(troubles)
     tolerates = copies.failures_tolerated(reference.system, lost_votes) if reference.voters else -1
     if reference.tolerates is not None:
@@ -134,17 +142,21 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     stale_nodes = sorted({each for status in found.values() for each in status.revenants})
     served = summarize_services(found, reference)
     data = agreement_of(found, reference)
+    taking_over = [
+        id for id, each in found.items() if predecessor_of(reference, each) in advice.lost
+    ]
     notes = [
         *data.disputes,
         *map(copies.describe, copies.impaired),
         *_alarms(served),
-        *(_line(id, reason) for id, reason in sorted(troubles.items())),
+        *(_line(id, why) for id, why in sorted(troubles.items()) if id not in advice.successors),
         *_no_election(reference, lost_votes),
         *missing_zones(reference),
         *repair_notes(found),
-        *_non_members(members, troubles, found),
+        *_non_members(members, {*troubles, *taking_over}, found),
+        *_taken_names(reference, advice, found),
         *_warnings(reference, troubles, found),
-        *_wrong_addresses(members, found),
+        *_wrong_addresses({*members} - advice.lost - advice.successors, found),
         *_scarce_space(found, troubles),
         *_budgets(found),
         *stale_nodes,
@@ -161,10 +173,10 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         tolerates,
         serves,
         stale_nodes,
-        notes,
+        [with_names(note, members) for note in notes],
         served,
         data,
-        remedies=advice.remedies(),
+        remedies=remedies,
     )
 
 
@@ -375,11 +387,35 @@ def _troubles(
             reason = next(filter(None, refused), apart)
         if reason is not None:
             troubles[id] = reason
-    for status in found.values():
-        if status.instead_of in troubles:
-            replace = Step("members replace", status.instead_of)
-            troubles[status.instead_of] = f"n{status.node} is to take its place: {replace}"
     return troubles
+
+
+def _cause_of_loss(id: int, reason: str) -> str:
+    """Return why the member `id` can never vote again, without the advice in `reason`."""
+    if has_lost_data(id, reason):
+        return re.split("[;:] ", reason)[0]
+    return f"n{id} has lost its disk, and the node in its place has no vote yet"
+
+
+def _taken_names(
+    reference: NodeStatus, advice: RecoveryAdvice, found: Mapping[int, NodeStatus]
+) -> Iterator[str]:
+    """Yield a warning for each new node that has the name of a present or former member."""
+    newcomers = {at: id for status in found.values() for at, id in status.taken_ids.items()}
+    for at, id in sorted(newcomers.items()):
+        member = reference.member_called(id)
+        if member in advice.lost or (id in found and found[id].address == at):
+            continue  # it has a remedy or a note already
+        if member in (*reference.voters, *reference.learners):
+            yield (
+                f"the new node at {at} is refused, because another machine is n{id}: start it as "
+                f"n{advice.free}, with an empty data directory"
+            )
+        else:
+            yield (
+                f"the new node at {at} is refused, because a former member was n{id}: to let it "
+                f"join, run this at that node: {Step('members replace', id)}"
+            )
 
 
 def _non_members(

@@ -129,8 +129,11 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         yield True, line
     for note in health.notes:
         yield False, note
-    for risk in bootstrap_risks(found, health.members):
-        yield False, str(risk)
+    for advice in (
+        *(health.remedies if health.troubles else ()),
+        *bootstrap_risks(found, health.members),
+    ):
+        yield False, str(advice)
     observers = {f"n{id}": status for id, status in sorted(found.items())}
     if health.byzantine is not None:
         observers = {"the way from other replicas": reference}

@@ -93,7 +93,10 @@ def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[NodeStat
             status
             for id, status in found.items()
             if status.outside is None
-            and (status.leader == id or (not status.led and id in status.voters and id != leaving))
+            and (
+                status.leader == id
+                or (not status.led and id in status.voters and id != status.member_called(leaving))
+            )
         ]
         if candidates:
             # Without a leader, all operators choose the same member, which hands out the IDs.
@@ -123,6 +126,7 @@ def transfer_leadership(nodes: tuple[str, ...], id: int) -> int | None:
     Raises OperationError if the node does not take over.
     """
     leader, at = find_leader(nodes)
+    id = leader.member_called(id)
     if leader.node == id:
         if leader.priorities:  # a transfer to the leader itself overrides them for a while
             request_change(at, "/leader", {"to": id})

@@ -1,7 +1,8 @@
 """Replaces a member that has lost its disk by a node with a new ID.
 
 A node with an empty disk has forgotten its votes, so it must not rejoin under its old ID.  The
-leader hands out the new ID before the node takes it, and never hands it out again.
+leader hands out the new ID before the node takes it, and never hands it out again.  The machine
+keeps its name: see `comitia.node.member_names`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import msgspec
 from comitia.clients.admin import status_of
 from comitia.kernel import Members, replace
 from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import name_number, next_id, with_names
 from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
 from comitia.ops.cluster_status import cluster_status, node_names
 from comitia.ops.conditional_change import POLL_S, request_reservation, warnings_for_older
@@ -29,6 +31,7 @@ from comitia.ops.membership import (
     incomplete_on_failure,
     warnings_for_leaving,
 )
+from comitia.ops.peer_search import has_members_name
 from comitia.ops.placement import placement_in
 from comitia.ops.recovery_advice import has_lost_data, members_at, predecessor_of
 from comitia.system import time
@@ -67,23 +70,33 @@ class Replacement(NamedTuple):
     def description(self) -> str:
         """The planned steps and their risks, for the operator to confirm."""
         planned, new, lost = self.planned, f"n{self.new}", f"n{self.lost}"
-        steps = f"{new} catches up; then it takes the place of {lost}, which leaves for good"
+        address = self.successor.status.address
+        who = f"the node at {address}" if self.keeps_name else new
+        steps = f"{who} catches up; then it takes the place of {lost}, which leaves for good"
         if self.lost not in (*planned.voters, *planned.learners):
-            steps = f"{new} catches up, and becomes a voter; {lost} is not a member"
-        if self._needs_id:
-            steps = f"the empty node at {self.successor.status.address} becomes {new}; {steps}"
+            steps = f"{who} catches up, and becomes a voter; {lost} is not a member"
+        elif self.keeps_name:
+            steps = f"{who} catches up; then its disk takes the place of the one that {lost} had"
+        if self._needs_id and not self.keeps_name:
+            steps = f"the empty node at {address} becomes {new}; {steps}"
         if self._inherits_placement and lost in planned.zones:
             zones = planned.zones | {new: planned.zones[lost]}
             planned = msgspec.structs.replace(planned, zones=zones)
         wanted = after_joining(planned.members, self.new, self.lost)
         tolerance = describe_tolerance(planned, wanted, wanted.voters.intersection(planned.failed))
         lines = [steps, f"there will be {len(wanted.voters)} voters, {tolerance}"]
+        lines += *warnings_for_leaving(planned, self.lost), *warnings_for_older(planned)
+        lines = [with_names(line, ()) for line in lines]
         if self._unused_learners:
             lines.append(
                 f"learners that had its address leave: {node_names(self._unused_learners)}"
             )
-        lines += *warnings_for_leaving(planned, self.lost), *warnings_for_older(planned)
         return "\n  ".join(lines)
+
+    @property
+    def keeps_name(self) -> bool:
+        """Whether the successor has the name of the member that leaves."""
+        return name_number(self.new) == name_number(self.lost)
 
     def execute(self, on_progress: OnProgress, without: Collection[str] = ()) -> None:
         """Execute the steps that remain.  Raises OperationError, as `Plan.execute` does."""
@@ -97,7 +110,7 @@ class Replacement(NamedTuple):
                 progress.append(f"{node_names(self._unused_learners)} left")
             if self._needs_id:
                 now = self._assign_id(now)
-                progress.append(f"the empty node was given the ID n{self.new}")
+                progress.append("the empty node was given a new ID")
                 self._await_restart()
             self._inherit_placement()  # first, because the swap makes the replacement `done`
             add_voter(self.nodes, now, self.new, address, on_progress, self.lost, without)
@@ -138,7 +151,7 @@ class Replacement(NamedTuple):
             except ChangeRejected:
                 if time.monotonic() > deadline_s:
                     if reserved != now:
-                        with incomplete_on_failure([f"the ID n{self.new} is reserved"]):
+                        with incomplete_on_failure(["a new ID is reserved"]):
                             change_members(self.nodes, reserved, now, leaving=self.lost)
                     raise
                 time.sleep(POLL_S)
@@ -150,7 +163,7 @@ class Replacement(NamedTuple):
                 if status_of(at).node == self.new:
                     return
             time.sleep(POLL_S)
-        raise MembershipError(f"{at} does not come back as n{self.new}: see its log")
+        raise MembershipError(f"{at} does not come back with the ID {self.new}: see its log")
 
 
 def plan_replacement(
@@ -159,7 +172,7 @@ def plan_replacement(
     """Find the node that is to replace `member`, and choose its ID.  Raises OperationError.
 
     The caller may name that node by `successor_id` or by its HTTP `address`.  By default it is the
-    node that was started with the ID or at the peer address of `member`.
+    node that was started with the name or at the peer address of `member`.
     """
     coordinator, _ = find_coordinator(nodes, leaving=member)
     if coordinator.quorum and successor_id is None:
@@ -172,16 +185,24 @@ def plan_replacement(
     # The owners of Byzantine replicas have approved the new voters, and no longer the present ones.
     if not coordinator.quorum and (coordinator.led or coordinator.epoch == 0):
         change_members(nodes, coordinator.members, coordinator.members, leaving=member)
-    members = {*coordinator.voters, *coordinator.learners}
+    members, lost = {*coordinator.voters, *coordinator.learners}, coordinator.member_called(member)
+    if successor_id is not None:
+        successor_id = coordinator.member_called(successor_id)
     if address is None:
-        successor = _find_successor(nodes, coordinator, member, successor_id)
+        successor = _find_successor(nodes, coordinator, lost, successor_id)
     else:
         successor = _successor_at(address)
     status = successor.status
-    lost = member
-    if member not in members and not coordinator.quorum:
-        # The configuration of a node that was replaced before still shows its first ID.
+    if lost not in members and not coordinator.quorum:
+        # An older version has given the machine an ID that does not contain its name.
         lost = predecessor_of(coordinator, status) or member
+    elif status.node == lost != member and status.outside is None and successor_id is None:
+        lost = member  # the command is repeated after its success
+    if has_members_name(coordinator, status) and f"n{lost}" not in coordinator.troubles:
+        raise MembershipError(
+            f"n{lost} has its disk and takes part, and the node at {status.address} is another one",
+            _with_new_node("to move it to another machine", coordinator, lost),
+        )
     if successor_id not in (None, status.node):
         raise MembershipError(f"the node at {successor.at} is n{status.node}, not n{successor_id}")
     if status.node == lost and status.outside is None:
@@ -191,7 +212,7 @@ def plan_replacement(
         )
     has_new_id = status.instead_of and not has_lost_data(status.node, status.outside)
     needs_id = successor_id is None and status.outside is not None and not has_new_id
-    new = max(coordinator.free, status.free) if needs_id else status.node
+    new = _new_id(coordinator, status) if needs_id else status.node
     is_spare = (
         new == successor_id
         and lost in coordinator.voters
@@ -203,7 +224,7 @@ def plan_replacement(
             f"n{new} is a {'voter' if new in coordinator.voters else 'learner'} already, so it "
             f"cannot take the place of n{lost}",
             _with_new_node("", coordinator, lost),
-            remedy("to go on with one member less", Step("members remove", lost)),
+            remedy("to go on with one member less", Step("members remove", name_number(lost))),
         )
     if coordinator.quorum:  # only the operator names the nodes that are trusted
         return Replacement(lost, successor, new, nodes, coordinator)
@@ -213,9 +234,18 @@ def plan_replacement(
     return Replacement(lost, successor, new, (*nodes, *staying) if nodes else (), coordinator)
 
 
+def _new_id(coordinator: NodeStatus, empty: NodeStatus) -> int:
+    """Return an unused ID for the `empty` node.  An older leader tells only one of a new name."""
+    if coordinator.handed_out is not None:
+        used = (*coordinator.handed_out, *(empty.handed_out or ()), empty.node)
+        if (id := next_id(empty.instead_of or empty.node, used)) is not None:
+            return id
+    return max(coordinator.free, empty.free)
+
+
 def _with_new_node(reason: str, coordinator: NodeStatus, lost: int) -> Remedy:
     free = coordinator.free
-    return remedy(reason, Step("start new", free), Step("members replace", lost, free))
+    return remedy(reason, Step("start new", free), Step("members replace", name_number(lost), free))
 
 
 def _find_successor(
@@ -224,7 +254,7 @@ def _find_successor(
     """Find the running node that is to replace the lost `member`.  Raises MembershipError.
 
     If `successor_id` is given, look for that node.  Otherwise look for a node that was started with
-    the ID or at the peer address of `member`.
+    the name or at the peer address of `member`.
     """
     found, failed, where = cluster_status(nodes)
     for id, status in found.items():
@@ -235,7 +265,7 @@ def _find_successor(
         reason = failed.get(successor_id, "it has not connected to any member")
         raise MembershipError(
             f"n{successor_id} is not found ({reason}); if it runs, give its --http address",
-            remedy("otherwise", Step("start", successor_id), Step("repeat")),
+            remedy("otherwise", Step("start", name_number(successor_id)), Step("repeat")),
         )
     if member not in (*coordinator.voters, *coordinator.learners):
         raise MembershipError(f"n{member} is not a member")
@@ -243,7 +273,7 @@ def _find_successor(
     raise MembershipError(
         f"nobody answers where n{member} was ({reason}); if its successor runs elsewhere, give "
         "its --http address",
-        remedy("if its disk is lost", Step("start empty", member), Step("repeat")),
+        remedy("if its disk is lost", Step("start empty", name_number(member)), Step("repeat")),
         _with_new_node("if its machine is lost", coordinator, member),
     )
 

@@ -4,8 +4,9 @@ A new member first joins as a learner, then catches up, and only then votes; the
 replaces keeps voting until then.  So no step needs a larger quorum than the cluster had before.
 
 The argument `nodes` holds the HTTP addresses of some nodes of the cluster.  The `plan_` functions
-check a change and describe it, but change nothing until the caller executes the `Plan`.  The
-argument `without` names the services that a change may leave with too few intact copies.
+take a member's ID, or the number in its name.  They check a change and describe it, but change
+nothing until the caller executes the `Plan`.  The argument `without` names the services that a
+change may leave with too few intact copies.
 
 Each step expects the configuration of the plan, as the steps before it have changed it.
 """
@@ -21,6 +22,7 @@ from comitia.kernel import Members, replace
 from comitia.node.admin.admin_requests import NO_LEARNERS
 from comitia.node.admin.status import NodeStatus
 from comitia.node.intact_copies import risk_remedies
+from comitia.node.member_names import name_number, with_names
 from comitia.ops.admin_requests import ChangeIncomplete, ChangeOutcomeUnknown, ChangeRejected
 from comitia.ops.byzantine.tolerance import describe_size
 from comitia.ops.conditional_change import (
@@ -78,7 +80,7 @@ class Plan(NamedTuple):
 
 
 def list_members(nodes: tuple[str, ...]) -> list[MemberInfo]:
-    """Return the voters and learners in the order of their IDs.  Raises ClusterUnreachable."""
+    """Return the voters and learners in the order of names.  Raises ClusterUnreachable."""
     return members_in(*find_coordinator(nodes))
 
 
@@ -88,7 +90,7 @@ def members_in(status: NodeStatus, at: str) -> list[MemberInfo]:
     addresses[status.node] = status.address or f"(asked at {at})"  # older versions omit it
     return [
         MemberInfo(id, id in status.learners, addresses.get(id, ""))
-        for id in sorted({*status.voters, *status.learners})
+        for id in sorted(sorted({*status.voters, *status.learners}), key=name_number)
     ]
 
 
@@ -97,6 +99,7 @@ def plan_addition(
 ) -> Plan:
     """Plan to add node `id`, whose peer address is `address`.  Raises OperationError."""
     status, _ = find_coordinator(nodes)
+    id = _id_to_add(status, id, address)
     if id in status.voters or (learner and id in status.learners):
         raise MembershipError(f"n{id} is a member already")
     now = status.members
@@ -115,9 +118,30 @@ def plan_addition(
     )
 
 
+def _id_to_add(status: NodeStatus, number: int, address: str | None) -> int:
+    """Return the ID of the node that an operator adds by its name.  Raises MembershipError."""
+    id = status.member_called(number)
+    newcomers = [at for at, claimed in status.taken_ids.items() if claimed == number]
+    if id not in (*status.voters, *status.learners):
+        # A machine that was removed keeps the ID of its last disk.
+        earlier = [each for each in status.handed_out or () if name_number(each) == number]
+        return number if newcomers else max(earlier, default=number)
+    if address in newcomers or (newcomers and address is None and id in status.voters):
+        raise MembershipError(
+            f"n{id} is a member already, and the node at {address or newcomers[0]} is another one",
+            remedy(
+                "stop that one, and empty its data directory",
+                Step("start new", status.free),
+                Step("members add", status.free),
+            ),
+        )
+    return id
+
+
 def plan_promotion(nodes: tuple[str, ...], id: int, on_progress: OnProgress) -> Plan:
     """Plan to make the learner `id` a voter once it has caught up.  Raises OperationError."""
     status, _ = find_coordinator(nodes)
+    id = status.member_called(id)
     if id not in status.learners:
         raise MembershipError(f"n{id} is not a learner")
     return _plan(
@@ -130,6 +154,7 @@ def plan_promotion(nodes: tuple[str, ...], id: int, on_progress: OnProgress) -> 
 def plan_demotion(nodes: tuple[str, ...], id: int, without: Collection[str] = ()) -> Plan:
     """Plan to make the voter `id` a learner.  Raises OperationError."""
     status, _ = find_coordinator(nodes, leaving=id)
+    id = status.member_called(id)
     if id not in status.voters:
         raise MembershipError(f"n{id} is not a voter")
     now = status.members
@@ -148,7 +173,8 @@ def plan_demotion(nodes: tuple[str, ...], id: int, without: Collection[str] = ()
 
 
 def _plan(status: NodeStatus, description: str, execute: Callable[[], None]) -> Plan:
-    return Plan("\n  ".join([description, *warnings_for_older(status)]), execute)
+    text = "\n  ".join([description, *warnings_for_older(status)])
+    return Plan(with_names(text, (*status.voters, *status.learners)), execute)
 
 
 def _with_voters(now: Members, voters: frozenset[int], successors: Successors = ()) -> Members:
@@ -243,6 +269,7 @@ def plan_key_recovery(nodes: tuple[str, ...], id: int) -> Plan:
 def plan_removal(nodes: tuple[str, ...], id: int, without: Collection[str] = ()) -> Plan:
     """Plan to remove the member `id`.  Raises OperationError."""
     status, _ = find_coordinator(nodes, leaving=id)
+    id = status.member_called(id)
     if id not in (*status.voters, *status.learners):
         raise MembershipError(f"n{id} is not a member")
     wanted = _without(status.members, id)
@@ -366,7 +393,8 @@ def await_catch_up(
         elif now_s - advanced_s > STALLED_S:
             reason = status.troubles.get(f"n{id}", "see its log")
             raise MembershipError(
-                f"n{id} has stopped catching up ({reason}) and has no vote yet",
+                f"n{id} has stopped catching up ({reason}) and has no vote yet"
+                + (f" in place of n{leaving}" if leaving else ""),
                 remedy("when it runs", Step("repeat")),
                 remedy("to give up", Step("members remove", id)),
             )

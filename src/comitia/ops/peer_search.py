@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator
 
 from comitia.clients.admin import relayed_address
 from comitia.node.admin.status import NodeStatus, PeerStatus
+from comitia.node.member_names import name_number
 from comitia.ops.byzantine.discovery import MAX_REPLICAS
 from comitia.ops.status_requests import StatusRequests
 
@@ -35,11 +36,14 @@ class PeerSearch:
                 """The node whose list of peers counts; only an admitted one knows them all."""
                 self.found[status.node], self.where[status.node] = status, at
                 if status.outside is None:
-                    return
+                    break
         if not self.found:
             raise ConnectionError("; ".join(f"{at}: {why}" for at, why in requests.errors.items()))
-        if self.source.relays:
+        if self.source.outside is not None and self.source.relays:
             self._ask_through_outsider()
+        for id, status in list(self.found.items()):
+            if has_members_name(self.source, status):  # it would hide that member
+                del self.found[id], self.where[id]
 
     def _ask_through_outsider(self) -> None:
         """Find an admitted node among the peers of `source`, which takes no part itself."""
@@ -102,9 +106,10 @@ class PeerSearch:
         """Record the node that has answered at `at`, if it is new, and `only` does not differ."""
         if (answer := self._requests.answers.get(at)) is None:
             return
-        id = answer.status.node
-        if only in (None, id) and id not in self.found and self._is_of_cluster(answer.status):
-            self.found[id], self.where[id] = answer.status, at
+        status, id = answer.status, answer.status.node
+        is_new = only in (None, id) and id not in self.found
+        if is_new and self._is_of_cluster(status) and not has_members_name(self.source, status):
+            self.found[id], self.where[id] = status, at
 
     def _is_of_cluster(self, status: NodeStatus) -> bool:
         ids = {status.cluster_id, self.source.cluster_id} - {""}
@@ -121,6 +126,15 @@ class PeerSearch:
                 yield f"n{status.node} answers where n{peer.node} was"
             else:
                 yield f"from here, {at} leads to n{status.node}"
+
+
+def has_members_name(reference: NodeStatus, node: NodeStatus) -> bool:
+    """Return whether `node` is refused, and has the name of a member that runs elsewhere."""
+    member = reference.member_called(name_number(node.node))
+    if node.outside is None or node.cluster_id or reference.outside is not None:
+        return False
+    addresses = {peer.node: peer.address for peer in reference.peers if peer.connected}
+    return (addresses | {reference.node: reference.address}).get(member) not in (None, node.address)
 
 
 def _is_heard(peer: PeerStatus) -> bool:

@@ -28,6 +28,7 @@ def set_placement(
     status, at = find_coordinator(nodes)
     if not status.quorum and not status.settings:  # it would answer only "Not Found"
         raise OperationError(f"n{status.node} runs a version without zones: upgrade all members")
+    id = status.member_called(id)
     request_change(at, "/placement", {"node": id, "zone": zone, "priority": priority})
     before = placement_in(status, id)
     return Placement(

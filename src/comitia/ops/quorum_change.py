@@ -9,6 +9,7 @@ from comitia import protocols
 from comitia.kernel import Members, QuorumNeeds, QuorumRule, replace
 from comitia.node.admin.status import NodeStatus
 from comitia.node.intact_copies import risk_remedies
+from comitia.node.member_names import with_ids
 from comitia.ops.cluster_status import cluster_status, node_names
 from comitia.ops.conditional_change import (
     accepted_risks,
@@ -71,7 +72,7 @@ def _expand(status: NodeStatus, text: str) -> str:
     if word == MAJORITY:
         return repr(majority(members_of(status.voters)))
     if word != ZONES:
-        return text
+        return with_ids(text, status.voters)
     if lacking := [id for id in status.voters if f"n{id}" not in status.zones]:
         raise QuorumError(
             f"give {node_names(lacking)} a zone: comitia members set n{lacking[0]} --zone ZONE"

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from comitia.node.admin.fault_tolerance import no_answer_message
 from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import free_number, name_number, number_to_type
 from comitia.quorums.rules import can_serve, system_of
 from comitia.quorums.survival import failures_tolerated
 from comitia.system.remedy import Remedy, Step, remedy
@@ -30,14 +31,16 @@ def predecessor_of(reference: NodeStatus, node: NodeStatus) -> int | None:
     """Return the member in whose place `node` was started under another ID, if there is one."""
     if node.node in reference.voters:
         return None
-    if node.instead_of in (*reference.voters, *reference.learners):
-        return node.instead_of
+    namesake = reference.member_called(node.instead_of or node.node)
+    is_member = namesake in (*reference.voters, *reference.learners)
+    if is_member and namesake != node.node and not reference.reaches(namesake):
+        return namesake
     return next(iter(members_at(reference, node)), None)
 
 
 def rescue(reason: str, survivors: Collection[int]) -> Remedy:
     """Return the advice to make a new cluster from the data of `survivors`."""
-    return remedy(reason, Step("rescue", survivors=tuple(sorted(survivors))))
+    return remedy(reason, Step("rescue", survivors=tuple(sorted({*map(name_number, survivors)}))))
 
 
 class RecoveryAdvice:
@@ -66,7 +69,10 @@ class RecoveryAdvice:
         # CASPaxos also shows a rule during a change, but never before its first one.
         has_system = reference.rule is not None and reference.epoch == 0
         self._is_fixed = not reference.led and (reference.protocol == "abd" or has_system)
-        self._free = max(reference.free, 1 + max([*self._members, *found]))
+        self.free = max(reference.free, free_number([*self._members, *found]))
+        """The number of a name for a new machine."""
+        self.successors = {id for id in troubles if number_to_type(id, self._members) != id}
+        """The unhealthy members that an unfinished replacement has added under a member's name."""
 
     @property
     def needs_rescue(self) -> bool:
@@ -86,6 +92,7 @@ class RecoveryAdvice:
         remedies = [*self._replacements(), *self._starts()]
         if self._serves and not self._is_fixed:
             remedies += self._substitutes() if self._troubles else self._spare_votes()
+            remedies += self._unused_ids()
         elif self._down and (
             self._is_fixed or not self._could_serve_without(self.lost | self._down)
         ):
@@ -96,24 +103,41 @@ class RecoveryAdvice:
         return can_serve(self._reference.system, self._voters - ids)
 
     def _replacements(self) -> Iterator[Remedy]:
-        for id in sorted(self.lost if self._serves else (), key=self._voters_first):
-            runs = id in self._found or id in self._superseded
-            start = () if runs else (Step("start empty", id),)
-            yield remedy(f"n{id} has lost its data", *start, Step("members replace", id))
+        running = self._names({*self._found, *self._superseded})
+        for name in self._to_replace:
+            start = () if name in running else (Step("start empty", name),)
+            yield remedy(f"n{name} has lost its data", *start, Step("members replace", name))
+
+    @property
+    def _to_replace(self) -> list[int]:
+        return self._names(self.lost - self.successors if self._serves else ())
 
     def _starts(self) -> Iterator[Remedy]:
-        for id in sorted(self._down, key=self._voters_first):
-            yield remedy(f"if n{id} is down, even without its disk", Step("start", id))
+        running = self._names(
+            self._found.keys() | (self._members - self._troubles.keys() - self._down)
+        )
+        for name in self._names(self._down):
+            if name not in (*running, *self._to_replace):
+                yield remedy(f"if n{name} is down, even without its disk", Step("start", name))
 
     def _substitutes(self) -> Iterator[Remedy]:
-        for id in sorted(self._down, key=self._voters_first):
-            steps = [Step("start new", self._free), Step("members replace", id, self._free)]
-            if id in self._reference.learners:
-                steps = [Step("members remove", id)]
-            yield remedy(f"if n{id} cannot return", *steps)
+        for name in self._names(self._down - self.successors):
+            steps = [Step("start new", self.free), Step("members replace", name, self.free)]
+            if self._reference.member_called(name) in self._reference.learners:
+                steps = [Step("members remove", name)]
+            yield remedy(f"if n{name} cannot return", *steps)
 
-    def _voters_first(self, id: int) -> tuple[bool, int]:
-        return id not in self._voters, id
+    def _unused_ids(self) -> Iterator[Remedy]:
+        """Yield the removal of each successor whose predecessor has returned with its disk."""
+        for id in sorted(self.successors):
+            name = name_number(id)
+            if self._reference.member_called(name) not in self._troubles:
+                yield remedy(f"n{name} needs no replacement", Step("members remove", id))
+
+    def _names(self, ids: Iterable[int]) -> list[int]:
+        """Return the numbers of the machines of `ids`, each once, and those of voters first."""
+        ordered = sorted(ids, key=lambda id: (id not in self._voters, name_number(id)))
+        return list(dict.fromkeys(map(name_number, ordered)))
 
     def _spare_votes(self) -> Iterator[Remedy]:
         """Yield the next step towards a cluster that tolerates a failure."""
@@ -123,9 +147,9 @@ class RecoveryAdvice:
         if failures_tolerated(system_of(reference.voters)) > 0:
             yield remedy(reason, Step("quorums set", quorums="majority"))
         elif reference.learners:
-            yield remedy(reason, Step("members promote", reference.learners[0]))
+            yield remedy(reason, Step("members promote", name_number(reference.learners[0])))
         else:
             idle = [id for id, each in self._found.items() if each.outside is None]
-            new = min(set(idle) - self._members, default=self._free)
+            new = min(set(idle) - self._members, default=self.free)
             start = () if new in idle else (Step("start new", new),)
-            yield remedy(reason, *start, Step("members add", new))
+            yield remedy(reason, *start, Step("members add", name_number(new)))

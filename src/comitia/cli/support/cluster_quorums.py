@@ -10,6 +10,7 @@ import msgspec
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.node_options import node_option, output_option, without_copies_option
 from comitia.cli.support.quorum_report import print_table
+from comitia.node.member_names import name_number, with_names
 
 if TYPE_CHECKING:
     from comitia.ops.quorum_advice import Advice, Candidate
@@ -40,11 +41,11 @@ def set_(
     """
     from comitia.ops.quorum_change import plan_quorums
 
-    plan = plan_quorums(nodes, expression, elect, lambda line: click.echo(f"  {line}"), without)
+    plan = plan_quorums(nodes, expression, elect, lambda line: _echo(f"  {line}"), without)
     if plan is None:
         click.echo("these quorums are in force already")
         return
-    click.echo(f"plan: {plan.description}")
+    _echo(f"plan: {plan.description}")
     confirm(yes)
     plan.execute()
     click.echo("the new quorums are in force")
@@ -70,14 +71,18 @@ def advise(nodes: tuple[str, ...], output: str) -> None:
         _print_advice(advice)
 
 
+def _echo(text: str) -> None:
+    click.echo(with_names(text))
+
+
 def _print_advice(advice: Advice) -> None:
     for zone, ids in advice.zones.items():
-        click.echo(f"zone {zone}: {', '.join(f'n{id}' for id in ids)}")
+        _echo(f"zone {zone}: {', '.join(f'n{id}' for id in ids)}")
     if not advice.zones:
         click.echo("to compare by zones, give every voter one: comitia members set n1 --zone ZONE")
     head = (
         "system",
-        f"commit,\nn{advice.leader} leads",
+        f"commit,\nn{name_number(advice.leader)} leads",
         "commit,\nbest leader",
         "members\nmay fail",
         "zones\nmay fail",
@@ -85,11 +90,11 @@ def _print_advice(advice: Advice) -> None:
     )
     print_table(head, [_row(each) for each in advice.candidates])
     for each in advice.candidates:
-        click.echo(f"{each.name}: {each.command}")
+        _echo(f"{each.name}: {each.command}")
     best = next(each for each in advice.candidates if each.name == advice.recommended)
     click.echo(f"\nrecommended: {best.name}, the fastest of those that survive most")
     if best.best_leader != advice.leader:
-        click.echo(f"give n{best.best_leader} the highest priority: see `comitia members set`")
+        _echo(f"give n{best.best_leader} the highest priority: see `comitia members set`")
 
 
 def _row(candidate: Candidate) -> tuple[str, ...]:
@@ -98,7 +103,7 @@ def _row(candidate: Candidate) -> tuple[str, ...]:
     return (
         f"{candidate.name} (now)" if candidate.current else candidate.name,
         "not alive" if candidate.commit_ms is None else f"{candidate.commit_ms:.1f} ms",
-        "-" if best_ms is None else f"{best_ms:.1f} ms, n{candidate.best_leader}",
+        "-" if best_ms is None else f"{best_ms:.1f} ms, n{name_number(candidate.best_leader or 0)}",
         f"any {survives.members}" if survives.members else "-",
         zones or "-",
         " or ".join(survives.sole_holders) or "-",

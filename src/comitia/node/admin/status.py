@@ -23,6 +23,7 @@ from comitia.node.admin.integrity import Integrity, damaged_services, integrity
 from comitia.node.admin.password_consistency import mismatch_warning
 from comitia.node.admin.service_health import serves_nothing, summaries
 from comitia.node.intact_copies import IntactCopies, MemberCopies
+from comitia.node.member_names import free_number, is_handed_out, member_called
 from comitia.node.quorum_support import majorities_only
 from comitia.quorums import ExpressedSystem, threshold
 from comitia.quorums.rules import system_of
@@ -108,7 +109,7 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     address: str = ""
     """The address at which peers reach this node."""
     free: int = 0
-    """An unused node number, as far as this node knows."""
+    """The number of a name that no machine has had, as far as this node knows."""
     quorum: int = 0
     """How many voters decide; 0 unless they may be Byzantine."""
     rule: QuorumRule | None = None
@@ -169,6 +170,18 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The free space on the node's disk; None if it is unknown, or from an earlier version."""
     disk_scarce: str | None = None
     """Advice if that space is nearly used up."""
+    handed_out: tuple[int, ...] | None = None
+    """The used IDs of later disks, see `comitia.node.member_names`; None from an older version."""
+    taken_ids: dict[str, int] = {}
+    """The empty nodes that run under a present or former member's ID, by peer address."""
+
+    def member_called(self, number: int) -> int:
+        """Return the ID of the member that an operator means by the name with `number`."""
+        return member_called(number, (*self.voters, *self.learners))
+
+    def reaches(self, id: int) -> bool:
+        """Return whether this node is the node `id`, or has a link to it that is up."""
+        return id == self.node or any(each.node == id and each.connected for each in self.peers)
 
     @property
     def members(self) -> Members:
@@ -208,7 +221,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     """Return the current status of the node `host`; `doors` has its front ends' addresses."""
     view, links, storage = host.view, host.links, host.storage
     connected = set(links.connected)
-    members = health(host)
+    members, used_ids = health(host), host.operations.used_ids
     placements = {
         f"n{id}": host.application.placement.current.of(id) for id in (*view.voters, *view.learners)
     }
@@ -272,7 +285,9 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         if host.options.certificates is None
         else host.options.certificates.warning,
         address=str(own.peer) if (own := links.book.entry(host.id)) else "",
-        free=1 + max(host.operations.used_ids),
+        free=free_number(used_ids),
+        handed_out=tuple(sorted(filter(is_handed_out, used_ids))),
+        taken_ids=links.newcomers.taken_ids,
         checks_changes=True,
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,

@@ -16,7 +16,8 @@ from pathlib import Path
 from comitia.kernel import NodeId
 from comitia.kernel.admission import short
 from comitia.node.admin.admin_requests import OperationRefused
-from comitia.node.config import Config
+from comitia.node.config import Config, ConfigError
+from comitia.node.member_names import is_handed_out, name_number
 from comitia.node.storage import datadir
 from comitia.node.storage.identity import read
 from comitia.node.storage.wal import identity_in
@@ -38,9 +39,16 @@ log = Logger("comitia.node")
 def renumbered(config: Config) -> Config:
     """Return `config` with the new node id that an operator assigned after the node lost its disk.
 
-    If no new id was assigned, return `config` unchanged.  Raises SnapshotError, OSError.
+    If no new id was assigned, return `config` unchanged.  Raises ConfigError, SnapshotError,
+    OSError.
     """
     disk_identity = read(Path(config.data))
+    if disk_identity is None and is_handed_out(config.node):
+        name = name_number(config.node)
+        raise ConfigError(
+            f"node: the cluster hands out the ID {config.node} to a new disk of n{name}; give the "
+            f"number in the machine's name, which is {name} for that one"
+        )
     if disk_identity is None or config.node != disk_identity.instead_of:
         return config
     address = str(config.advertised_peer())

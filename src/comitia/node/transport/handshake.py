@@ -70,6 +70,11 @@ def disk_of(handshake: Handshake) -> bytes | None:
     return None if report is None or report.introduction is None else report.introduction.disk.id
 
 
+def own_entry(handshake: Handshake) -> AddressEntry | None:
+    """Return the address that the sender of `handshake` gives for itself; a client has none."""
+    return next((each for each in handshake.addresses if each.id == handshake.identity.node), None)
+
+
 def is_misdirected(refusal: str, peer: NodeId) -> bool:
     """Return whether `refusal` is the `objection` of another node than the dialled `peer`."""
     return refusal.startswith(f"{name_of(peer)} {_MISDIRECTED}")

@@ -18,6 +18,7 @@ from typing import Protocol
 from comitia.kernel import NodeId
 from comitia.kernel.admission import SourceCluster
 from comitia.kernel.second_cluster import missed_member
+from comitia.node.member_names import is_handed_out, name_number
 from comitia.node.member_settings import MemberSettings
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.wal_segment import Identity
@@ -32,6 +33,7 @@ from comitia.node.transport.dial_results import DialResults
 from comitia.node.transport.dialer import Dialer
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.handshake import Handshake, disk_of
+from comitia.node.transport.newcomers import Newcomers
 from comitia.node.transport.peer_connection import (
     HANDSHAKE_TIMEOUT_S,
     InboundConnection,
@@ -139,7 +141,8 @@ class PeerLinks:
         self.dropped: Counter[NodeId] = Counter()
         self.rtt_ms: dict[NodeId, float] = {}
         self.refusals: dict[NodeId, str] = {}
-        """The reason for each peer that this node refuses, or that refuses this node."""
+        """Why this node refuses a peer, or the peer refuses it; none has a link that is up."""
+        self.newcomers = Newcomers(identity, book, None if self.byzantine else gate)
         self.reports: dict[NodeId, PeerReport] = {}
         """The latest reports of peers; versions without reports are missing."""
         self.settings = settings
@@ -479,12 +482,13 @@ class PeerLinks:
         `certified_id` is the node id in the certificate.  `hello` is the peer's handshake, which
         claims a different id.
         """
-        peer = hello.identity.node
-        return (
-            not self.byzantine
-            and not self.book.configures(peer)
-            and any(entry.id == peer and entry.listed == certified_id for entry in hello.addresses)
-        )
+        peer, own = hello.identity.node, handshake.own_entry(hello)
+        if self.byzantine or own is None or own.listed != certified_id:
+            return False
+        if is_handed_out(peer):
+            return name_number(peer) == certified_id
+        # An older version has chosen the ID.  Two IDs in one configuration are two machines.
+        return not (self.book.configures(peer) and self.book.configures(certified_id))
 
     def check_hello(self, src: NodeId, hello: Handshake) -> str | None:
         existing = self._inbound.get(src)
@@ -495,7 +499,10 @@ class PeerLinks:
                 return duplicate_process_advice(src)
             if silent_s < ALIVE_S:
                 self._twins_s[src] = asyncio.get_running_loop().time()
-        return self._check_handshake(src, hello)
+        reason = self._check_handshake(src, hello)
+        if reason and src not in self.connected and not self.newcomers.has_taken_id(hello):
+            self.refusals[src] = reason  # otherwise the caller only claims to be `src`
+        return reason
 
     def has_twin(self, id: NodeId) -> bool:
         """Return whether two running nodes with different disks have just claimed to be `id`."""
@@ -507,8 +514,8 @@ class PeerLinks:
         if self.settings is None or src < 0:
             return self._check_report(src, hello.report, dialled)
         if (reason := self.settings.conflict(src, hello.settings)) is not None:
-            self.refusals[src] = reason
-        elif (reason := self._check_report(src, hello.report, dialled)) is None:
+            return reason
+        if (reason := self._check_report(src, hello.report, dialled)) is None:
             self.settings.peers[src] = hello.settings
             self.settings.record(self.book.io_thread)
         return reason
@@ -537,8 +544,8 @@ class PeerLinks:
             reason = self.gate.check_peer(src, report.introduction, dialled)
         self._failed_dials.pop(src, None)
         if reason is not None:
-            self.refusals[src] = reason
-        elif report is None:
+            return reason
+        if report is None:
             self.reports.pop(src, None)
         else:
             self.reports[src] = report
@@ -547,7 +554,7 @@ class PeerLinks:
             if report.loop_blocked and src in self._outbound:  # it lives, but reads no pings
                 self._outbound[src].last_received_s = asyncio.get_running_loop().time()
             self._owner.on_report(src, report)
-        return reason
+        return None
 
     def check_predecessor(self, hello: Handshake, address: object) -> tuple[str, str] | None:
         introduction = None if hello.report is None else hello.report.introduction
@@ -564,7 +571,12 @@ class PeerLinks:
         self.predecessors[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
-    def check_survivor(self, hello: Handshake) -> None:
+    def on_caller(self, hello: Handshake) -> None:
+        self.newcomers.on_caller(hello)
+        self._check_survivor(hello)
+
+    def _check_survivor(self, hello: Handshake) -> None:
+        """Stop this node if `hello` shows that its cluster is a second one beside the sender's."""
         if self.gate is None:
             return
         now_ms = self._owner.report().now_ms  # which also tells the gate who the members are
@@ -624,8 +636,12 @@ class PeerLinks:
         except ReportError as error:
             raise FrameError(str(error)) from error
         if reason is not None:  # since the handshake one of the two has learned new facts
-            self._warn_once("peer refused", src, reason)
-            self._disconnect(src)
+            self._refuse(src, reason)
+
+    def _refuse(self, peer: NodeId, reason: str) -> None:
+        self.refusals[peer] = reason
+        self._warn_once("peer refused", peer, reason)
+        self._disconnect(peer)
 
     def _on_keyring_change(self, ids: Iterable[NodeId]) -> None:
         """Handle a change of the keyring: disconnect the nodes `ids`, whose keys were replaced, and
@@ -650,8 +666,7 @@ class PeerLinks:
         assert self._receiver is not None
         self._dial_results.on_welcome(peer)
         if (reason := self._check_handshake(peer, welcome, dialled=True)) is not None:
-            self._warn_once("peer refused", peer, reason)
-            self._disconnect(peer)
+            self._refuse(peer, reason)
             return
         if self.refusals.pop(peer, None) is not None:
             self._last_warnings.clear()  # so that a later problem is logged again

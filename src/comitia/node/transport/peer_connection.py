@@ -62,8 +62,8 @@ class ConnectionOwner(Protocol):
         name, which is sent to the old node to make it stop serving.
         """
 
-    def check_survivor(self, hello: Handshake) -> None:
-        """Stop this node if `hello` shows that its cluster is a second one beside the sender's."""
+    def on_caller(self, hello: Handshake) -> None:
+        """Called with the handshake of an authenticated node, whichever ID it has dialled."""
 
     def on_successor(self, peer: NodeId, name: str) -> None:
         """Called when the node at the address of `peer` says that this cluster is obsolete: the
@@ -259,7 +259,7 @@ class InboundConnection(PeerConnection):
             self.transport.write(frames.frame(frames.SUCCESSOR, origin[1].encode()))
         unauthenticated = self._links.authentication_error(hello, self.transport)
         if unauthenticated is None:  # a survivor may ask for an ID that went with the lost disk
-            self._links.check_survivor(hello)
+            self._links.on_caller(hello)
         reason = origin[0] if origin else handshake.objection(hello, self._links.identity)
         reason = reason or unauthenticated or self._links.check_hello(hello.identity.node, hello)
         if reason is not None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from comitia.cli.support.node_options import node_option, output_option
+from comitia.node.member_names import with_names
 
 
 @click.command(epilog="Example: comitia doctor --data /var/lib/comitia")
@@ -33,5 +34,5 @@ def command(data: Path, nodes: tuple[str, ...], output: str) -> None:
         click.echo(json.dumps([{"fine": passed, "text": text} for passed, text in findings]))
     else:
         for passed, text in findings:
-            click.echo(f"  {'✔' if passed else '✘'} {text}")
+            click.echo(f"  {'✔' if passed else '✘'} {with_names(text)}")
     sys.exit(0 if all(passed for passed, _ in findings) else 1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from comitia.cli.support.node_options import node_option, output_option
+from comitia.node.member_names import with_names
 
 
 @click.command(epilog="Example: comitia events --last 20")
@@ -29,12 +30,13 @@ def command(nodes: tuple[str, ...], output: str, last: int) -> None:
 
     found, errors = collect_events(nodes)
     for id, reason in errors.items():
-        click.echo(f"n{id}: {reason}", err=True)
+        click.echo(with_names(f"n{id}: {reason}"), err=True)
     if output == "json":
         click.echo(msgspec.json.encode(found[-last:]))
         return
     for at_ms, who, text in merge_duplicates(found)[-last:]:
-        click.echo(f"{format_time(at_ms)}  {', '.join(f'n{id}' for id in who)}: {text}")
+        names = ", ".join(f"n{id}" for id in who)
+        click.echo(with_names(f"{format_time(at_ms)}  {names}: {text}"))
 
 
 def format_time(at_ms: int) -> str:

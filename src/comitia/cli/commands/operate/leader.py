@@ -7,6 +7,7 @@ import json
 import click
 
 from comitia.cli.support.node_options import node_id, node_option, output_option
+from comitia.node.member_names import name_number
 from comitia.ops.cluster_status import node_names
 from comitia.ops.leadership import (
     PrimaryWish,
@@ -31,7 +32,7 @@ def show(nodes: tuple[str, ...], output: str) -> None:
     if output == "json":
         click.echo(json.dumps({"leader": f"n{leader.node}", "epoch": leader.epoch, "http": at}))
     else:
-        click.echo(f"n{leader.node}")
+        click.echo(f"n{name_number(leader.node)}")
 
 
 @command.command(epilog="Example: comitia leader transfer n3")

@@ -6,6 +6,7 @@ import click
 
 from comitia.cli.support.node_options import node_id, node_option
 from comitia.clients.untrusted import printable
+from comitia.node.member_names import member_called, name_number
 from comitia.ops.admin_requests import set_log_level
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.errors import OperationError
@@ -22,12 +23,12 @@ def command(nodes: tuple[str, ...], level: str, who: tuple[str, ...]) -> None:
     """
     where = cluster_status(nodes).where
     errors = []
-    for id in [*map(node_id, who)] or sorted(where):
+    for id in [member_called(node_id(name), where) for name in who] or sorted(where):
         try:
             set_log_level(where, id, level)
         except OperationError as error:  # one faulty node must not keep it from the others
             errors.append(f"n{id}: {printable(str(error))}" if id in where else str(error))
         else:
-            click.echo(f"n{id} logs {level} and above")
+            click.echo(f"n{name_number(id)} logs {level} and above")
     if errors:
         raise OperationError("\n".join(errors))

@@ -16,6 +16,7 @@ from comitia.cli.support.node_options import (
 )
 from comitia.cli.support.renamed_option import RenamedOption
 from comitia.kernel.placement import MAX_PRIORITY, Placement
+from comitia.node.member_names import number_to_type, with_names
 from comitia.ops import membership
 from comitia.ops.bootstrap_risk import bootstrap_risks
 from comitia.ops.cluster_status import cluster_status
@@ -39,7 +40,7 @@ def list_(nodes: tuple[str, ...], output: str) -> None:
     for id, learner, peer in membership.members_in(status, at):
         role = "learner" if learner else "voter"
         row: dict[str, object] = {"node": f"n{id}", "role": role, "address": peer}
-        line = f"n{id:<4} {role:8} {peer}"
+        line = f"n{number_to_type(id, (*status.voters, *status.learners)):<4} {role:8} {peer}"
         if status.zones or status.priorities:
             placement = placement_in(status, id)
             row |= {"zone": placement.zone, "priority": placement.priority}
@@ -144,7 +145,7 @@ def demote(node: str, yes: bool, nodes: tuple[str, ...], without: tuple[str, ...
     "--with",
     "successor",
     metavar="NODE",
-    help="The successor, if you have started it under a new ID.",
+    help="The successor, if you have started it under a new name.",
 )
 @click.option(
     "--http",
@@ -169,9 +170,9 @@ def replace(
     """Replace NODE after it lost its disk.
 
     Start NODE as before, with an empty data directory.  Its peers refuse it, because it has
-    forgotten its votes.  This command gives it a new ID, under which it catches up and takes the
-    place of the old member.  Its configuration may stay as it is.  If the command is interrupted,
-    repeat it.
+    forgotten its votes.  This command lets it catch up and take the place of the old member.  It
+    keeps its name, its certificate and its configuration.  If the command is interrupted, repeat
+    it.
     """
     found = plan_replacement(
         nodes, node_id(node), None if successor is None else node_id(successor), address
@@ -180,12 +181,17 @@ def replace(
         click.echo(f"plan: {found.description}")
         confirm(yes)
         found.execute(_print_progress, without)
+    elif found.keeps_name:
+        click.echo(f"nothing to do: a new disk has taken the place of n{found.lost}")
+        return
     elif found.successor.status.instead_of != found.lost or found.new in found.planned.learners:
         # Nothing shows that it has replaced NODE.
         role = "learner" if found.new in found.planned.learners else "voter"
-        click.echo(f"nothing to do: n{found.new} is a {role}, and n{found.lost} is not a member")
+        text = f"nothing to do: n{found.new} is a {role}, and n{found.lost} is not a member"
+        click.echo(with_names(text))
         return
-    click.echo(f"n{found.new} has taken the place of n{found.lost}")
+    successor_name = "a new disk" if found.keeps_name else f"n{found.new}"
+    click.echo(with_names(f"{successor_name} has taken the place of n{found.lost}"))
 
 
 @command.command(epilog="Example: comitia members recover n2")
@@ -227,4 +233,4 @@ def _execute(plan: membership.Plan, yes: bool, *, harmless: bool = False) -> Non
 
 
 def _print_progress(line: str) -> None:
-    click.echo(f"  {line}")
+    click.echo(f"  {with_names(line)}")

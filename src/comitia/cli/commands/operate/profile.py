@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from comitia.cli.support.node_options import node_id, node_option
+from comitia.node.member_names import member_called
 from comitia.ops.admin_requests import record_profile
 from comitia.ops.cluster_status import cluster_status
 
@@ -25,4 +26,5 @@ def command(nodes: tuple[str, ...], who: str, seconds: float) -> None:
     The output has one line per call stack, with its number of samples. speedscope.app and
     flamegraph.pl draw it as a flame graph.
     """
-    click.echo(record_profile(cluster_status(nodes).where, node_id(who), seconds), nl=False)
+    where = cluster_status(nodes).where
+    click.echo(record_profile(where, member_called(node_id(who), where), seconds), nl=False)

@@ -11,6 +11,7 @@ import click
 from comitia.cli.support.node_options import node_option, output_option
 from comitia.node.admin.service_summary import ServiceSummary, format_figures
 from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import name_number, with_names
 from comitia.ops.byzantine.tolerance import Tolerance
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
@@ -103,14 +104,14 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         tolerates = f", tolerates {Tolerance(spare, health.byzantine)}" if health.serves else ""
     click.echo(f"cluster {reference.cluster} · {reference.protocol} · {verdict}{tolerates}")
     for line in quorum_lines(reference, health.failed) + pin_lines(reference):
-        click.echo(line)
-    nodes = health.by_zone({*found, *failed, *health.members})
+        click.echo(with_names(line))
+    nodes = health.by_zone(health.machines(found, failed))
     rows = [["", "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "RTT", "FSYNC p99", "VERSION"]]
     for _, id in nodes:
-        status = found.get(id)
+        status, name = found.get(id), f"n{name_number(id)}"
         if status is None:
             mark = _coloured("✘", "red") if id in health.troubles else ""
-            rows.append([mark, f"n{id}", *["-"] * 8])
+            rows.append([mark, name, *["-"] * 8])
             continue
         leads = id == reference.leader
         role = status.role.upper() if leads else status.role
@@ -127,7 +128,7 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         rows.append(
             [
                 "" if well else _coloured("!", "yellow"),
-                f"n{id}",
+                name,
                 role,
                 str(status.epoch),
                 str(status.committed) if follows else "-",
@@ -142,12 +143,12 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
     _print_aligned(rows)
     _print_aligned([_service_row(service) for service in health.services])
     if health.byzantine is None:
-        click.echo(health.data.line())
+        click.echo(with_names(health.data.line()))
     else:
         click.echo("each node's row is its own report; `comitia verify` compares their data now")
         click.echo(f"trusting {health.trust}")
     for line in (*describe_software(found), *extension_usage(found), *describe_differences(found)):
-        click.echo(line)
+        click.echo(with_names(line))
     for note in health.notes:
         click.echo(f"! {note}")
     for remedy in health.remedies:

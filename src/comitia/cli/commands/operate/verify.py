@@ -8,6 +8,7 @@ import click
 
 from comitia.cli.support.node_options import node_option, output_option
 from comitia.cli.support.progress import progress_bar
+from comitia.node.member_names import with_names
 
 MARKS = {"sound": "✔", "unverified": "?", "damaged": "✘"}
 CONCLUSIONS = {
@@ -39,6 +40,7 @@ def command(nodes: tuple[str, ...], output: str) -> None:
         click.echo(msgspec.json.encode({"verdict": result, "findings": findings}))
     else:
         for each in findings:
-            click.echo("\n      ".join([f"  {MARKS[each.result]} {each.text}", *each.where]))
+            lines = [f"  {MARKS[each.result]} {each.text}", *each.where]
+            click.echo(with_names("\n      ".join(lines)))
         click.echo(f"{result.upper()}: {CONCLUSIONS[result]}")
     sys.exit(0 if result == "sound" else 1)

@@ -18,6 +18,7 @@ from comitia.clients.admin import credentials
 from comitia.kernel import Protocol
 from comitia.node.admin.status import NodeStatus
 from comitia.node.config import ConfigError, invisible_in, passwords_in
+from comitia.node.member_names import name_number, with_names
 from comitia.node.storage.object_record import recorded_object
 from comitia.ops.local_cluster import LocalCluster, NodeFailed
 from comitia.ops.supervisor import Supervisor, await_nodes
@@ -213,12 +214,13 @@ def show(cluster: LocalCluster) -> None:
     click.echo("  ", nl=False)
     for status in await_nodes(cluster):
         up.append(status)
-        click.echo(f"n{status.node} {'✔' if status.outside is None else '✘'}  ", nl=False)
+        mark = "✔" if status.outside is None else "✘"
+        click.echo(f"n{name_number(status.node)} {mark}  ", nl=False)
     if not up:
         raise NodeFailed(f"no node serves; see {cluster.log(cluster.ids[0])}")
     newest = max(up, key=lambda status: (status.node not in cluster.liars, status.epoch))
     leads = f"leader n{newest.leader} · term {newest.epoch}" if newest.led else "no leader needed"
-    click.echo(f" {newest.protocol} · {leads}")
+    click.echo(with_names(f" {newest.protocol} · {leads}"))
     ports, gateway = list(cluster.ports.values()), cluster.gateway
     redis = " ".join(str(each.redis) for each in ports)
     if gateway is not None:
@@ -237,7 +239,7 @@ def show(cluster: LocalCluster) -> None:
     at = "" if ports[0].http == 7201 else f" --node 127.0.0.1:{ports[0].http}"
     for status in up:
         if status.outside is not None:
-            click.echo(f"  n{status.node} waits: {status.outside}")
+            click.echo(with_names(f"  n{status.node} waits: {status.outside}", ()))
     port = ports[0].redis if gateway is None else gateway.port
     if (tls := cluster.settings.get("tls")) is not None:
         at += f" --tls {tls}"
