@@ -215,9 +215,9 @@ def test_one_machine_grows_to_three_and_is_replaced_after_the_loss_of_its_disk(m
     add(machines, 3, typed_at=3)
     machines.assert_healthy(3, [1, 2, 3])
     replace_lost_disk(machines, 1, typed_at=1)
-    machines.assert_healthy(1, [2, 3, 4])
+    machines.assert_healthy(1, [1, 2, 3])
 
     config.write_text(f'initial_cluster_state = "existing"\n{config.read_text()}')
     replace_lost_disk(machines, 1, typed_at=2)
     replace_lost_disk(machines, 3, typed_at=3)
-    machines.assert_healthy(3, [2, 5, 6])
+    machines.assert_healthy(3, [1, 2, 3])

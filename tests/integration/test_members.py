@@ -111,7 +111,8 @@ def test_one_member_after_the_other_loses_its_disk_and_each_is_replaced(tmp_path
             assert "has taken the place" in comitia(
                 "members", "replace", f"n{lost}", "--yes", *node
             )
-        wait(lambda: (s := cluster.status(1)) and s.voters == (1001000, 2001000, 3002000), "the new members")
+        voters = 1_001_000, 2_001_000, 3_002_000
+        wait(lambda: (s := cluster.status(1)) and s.voters == voters, "the new members")
         for ports in cluster.ports.values():
             assert redis.Redis(port=ports.redis).get("a") == b"1"
     finally:

@@ -142,9 +142,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     stale_nodes = sorted({each for status in found.values() for each in status.revenants})
     served = summarize_services(found, reference)
     data = agreement_of(found, reference)
-    taking_over = [
-        id for id, each in found.items() if predecessor_of(reference, each) in advice.lost
-    ]
+    others = {id: s for id, s in found.items() if predecessor_of(reference, s) not in advice.lost}
     notes = [
         *data.disputes,
         *map(copies.describe, copies.impaired),
@@ -153,7 +151,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         *_no_election(reference, lost_votes),
         *missing_zones(reference),
         *repair_notes(found),
-        *_non_members(members, {*troubles, *taking_over}, found),
+        *_non_members(members, troubles, others),
         *_taken_names(reference, advice, found),
         *_warnings(reference, troubles, found),
         *_wrong_addresses({*members} - advice.lost - advice.successors, found),

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from comitia.node.admin.fault_tolerance import no_answer_message
 from comitia.node.admin.status import NodeStatus
-from comitia.node.member_names import free_number, name_number, number_to_type
+from comitia.node.member_names import free_number, name_number
 from comitia.quorums.rules import can_serve, system_of
 from comitia.quorums.survival import failures_tolerated
 from comitia.system.remedy import Remedy, Step, remedy
@@ -71,7 +71,7 @@ class RecoveryAdvice:
         self._is_fixed = not reference.led and (reference.protocol == "abd" or has_system)
         self.free = max(reference.free, free_number([*self._members, *found]))
         """The number of a name for a new machine."""
-        self.successors = {id for id in troubles if number_to_type(id, self._members) != id}
+        self.successors = {id for id in troubles if reference.member_called(name_number(id)) != id}
         """The unhealthy members that an unfinished replacement has added under a member's name."""
 
     @property

@@ -181,14 +181,11 @@ def replace(
         click.echo(f"plan: {found.description}")
         confirm(yes)
         found.execute(_print_progress, without)
-    elif found.keeps_name:
-        click.echo(f"nothing to do: a new disk has taken the place of n{found.lost}")
-        return
     elif found.successor.status.instead_of != found.lost or found.new in found.planned.learners:
         # Nothing shows that it has replaced NODE.
         role = "learner" if found.new in found.planned.learners else "voter"
-        text = f"nothing to do: n{found.new} is a {role}, and n{found.lost} is not a member"
-        click.echo(with_names(text))
+        gone = "" if found.keeps_name else f", and n{found.lost} is not a member"
+        click.echo(with_names(f"nothing to do: n{found.new} is a {role}{gone}"))
         return
     successor_name = "a new disk" if found.keeps_name else f"n{found.new}"
     click.echo(with_names(f"{successor_name} has taken the place of n{found.lost}"))
