@@ -23,6 +23,7 @@ RARE = {
     "member.replaced-after-lost-disk",
     "member.stopped-by-damage",
     "operators.advice-of-refusal",
+    "operators.bootstrap-forbidden",
     "operators.half-done",
     "pages.piece-staged",
     "pages.torn-journal",

@@ -18,7 +18,14 @@ from comitia.cluster_sim.cluster import Hardware
 from comitia.cluster_sim.faults import DEPLOYS, FAULTS, TROUBLES, ZONE_FAULTS
 from comitia.cluster_sim.injection import Fault
 from comitia.cluster_sim.member_settings import OPTION, draw_settings
-from comitia.cluster_sim.operators.drawing import SAVINGS, SIZES, Round, draw_rounds
+from comitia.cluster_sim.operators.drawing import (
+    SAVINGS,
+    SIZES,
+    Round,
+    Site,
+    draw_life,
+    draw_rounds,
+)
 from comitia.cluster_sim.shared_troubles import VOLUMES
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.cluster_sim.zone_faults import PRIORITIES
@@ -138,6 +145,7 @@ class Plan(NamedTuple):
     """Operators play these in place of a workload and `faults`; the owners of PBFT, beside them."""
     on_loopback: bool = False
     """Whether operators reach a member only on its own machine."""
+    site: Site = Site()
     rehearses: bool = False
     """Whether the run only records the events of a scenario, as long as faults may begin."""
 
@@ -285,6 +293,7 @@ def _draw_operated_plan(seed: int, settings: ClusterSettings) -> Plan:
     rng = Random(f"{seed} operators")
     nodes = settings.nodes or rng.choice(SIZES)
     drawn = draw_settings(seed, rng.choice(SHARES), nodes, visible=False)
+    site, later_rounds = draw_life(seed, settings.faults)
     return Plan(
         seed=seed,
         service=None,
@@ -296,8 +305,9 @@ def _draw_operated_plan(seed: int, settings: ClusterSettings) -> Plan:
         pause_ms=0,
         thresholds=SAVINGS,
         drawn_settings=tuple(each for each in drawn if each.name.startswith(OPTION)),
-        rounds=draw_rounds(rng, nodes, settings.faults),
+        rounds=draw_rounds(rng, nodes, settings.faults) + later_rounds,
         on_loopback=rng.random() < 0.5,
+        site=site,
     )
 
 

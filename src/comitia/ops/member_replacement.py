@@ -77,7 +77,7 @@ class Replacement(NamedTuple):
             steps = f"{who} catches up, and becomes a voter; {lost} is not a member"
         elif self.keeps_name:
             steps = f"{who} catches up; then its disk takes the place of the one that {lost} had"
-        if self._needs_id and not self.keeps_name:
+        if self.needs_id and not self.keeps_name:
             steps = f"the empty node at {address} becomes {new}; {steps}"
         if self._inherits_placement and lost in planned.zones:
             zones = planned.zones | {new: planned.zones[lost]}
@@ -108,7 +108,7 @@ class Replacement(NamedTuple):
                 change_members(self.nodes, now, wanted, leaving=self.lost)
                 now = wanted
                 progress.append(f"{node_names(self._unused_learners)} left")
-            if self._needs_id:
+            if self.needs_id:
                 now = self._assign_id(now)
                 progress.append("the empty node was given a new ID")
                 self._await_restart()
@@ -116,17 +116,18 @@ class Replacement(NamedTuple):
             add_voter(self.nodes, now, self.new, address, on_progress, self.lost, without)
 
     @property
-    def _needs_id(self) -> bool:
+    def needs_id(self) -> bool:
+        """Whether the successor has yet to take the ID `new`."""
         return self.new != self.successor.status.node
 
     @property
     def _inherits_placement(self) -> bool:
-        return self._needs_id or bool(self.successor.status.instead_of)
+        return self.needs_id or bool(self.successor.status.instead_of)
 
     @property
     def _unused_learners(self) -> set[int]:
         """The IDs that interrupted runs have reserved.  Some disk may have had one of them."""
-        there = members_at(self.planned, self.successor.status) if self._needs_id else ()
+        there = members_at(self.planned, self.successor.status) if self.needs_id else ()
         return {id for id in there if id in self.planned.learners and id != self.lost}
 
     def _inherit_placement(self) -> None:

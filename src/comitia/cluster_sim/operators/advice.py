@@ -62,6 +62,21 @@ class AdviceFollower:
         if followed and verdict == "HEALTHY":
             world.count_mark("operators.advice-heals")
 
+    async def heed_warnings(self) -> None:
+        """Forbid a second bootstrap in the configuration files, if the last status suggests it."""
+        for remedy in self._operator.bootstrap_risks:
+            await self._follow(remedy, None, 0)
+            await self._cluster.wait_until_healthy()
+
+    async def follow_refusal(self, attempt: Attempt, refusals_left: int = MAX_REFUSALS) -> bool:
+        """Follow the first possible remedy of a failed `attempt`; return whether that succeeds."""
+        remedies = attempt.error.remedies if isinstance(attempt.error, OperationError) else ()
+        if not refusals_left or (following := self._first_possible(remedies)) is None:
+            return False
+        self._world.count_mark("operators.advice-of-refusal")
+        await asyncio.sleep(PAUSE_S)
+        return await self._follow(following, attempt, refusals_left - 1)
+
     def _first_possible(self, remedies: Iterable[Remedy]) -> Remedy | None:
         return next((each for each in remedies if all(map(self._is_possible, each.steps))), None)
 
@@ -79,14 +94,7 @@ class AdviceFollower:
                 continue
             attempt = await self._operator.run(command)
             if attempt.outcome is not Outcome.DONE:
-                remedies = (
-                    attempt.error.remedies if isinstance(attempt.error, OperationError) else ()
-                )
-                if not refusals_left or (following := self._first_possible(remedies)) is None:
-                    return False
-                self._world.count_mark("operators.advice-of-refusal")
-                await asyncio.sleep(PAUSE_S)
-                return await self._follow(following, attempt, refusals_left - 1)
+                return await self.follow_refusal(attempt, refusals_left)
         return True
 
     async def _take(self, step: Step, failed: Attempt | None) -> commands.Command | None:
@@ -117,7 +125,9 @@ class AdviceFollower:
             case "quorums set":
                 return commands.SetQuorums(None)
             case "forbid bootstrap":
-                raise AssertionError("only warnings advise this, never the status or a refusal")
+                self._world.count_mark("operators.bootstrap-forbidden")
+                cluster.files[at] = cluster.files[at]._replace(initial_cluster_state="existing")
+                await cluster.restart(at)
             case _:
                 assert_never(step.action)
         return None

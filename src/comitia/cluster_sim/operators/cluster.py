@@ -2,30 +2,37 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from comitia.cluster_sim.cluster import HTTP_PORT, SimulatedCluster
+from comitia.cluster_sim.cluster import HTTP_PORT, PEER_PORT, SimulatedCluster
 from comitia.cluster_sim.hooks import add_hook
 from comitia.cluster_sim.member_checks import ClusterHistory, MemberChecks
+from comitia.cluster_sim.network import Endpoint
 from comitia.cluster_sim.operators.configuration import Configuration
+from comitia.cluster_sim.operators.host_names import NameService
 from comitia.cluster_sim.plan import Plan
-from comitia.cluster_sim.world import World
+from comitia.cluster_sim.world import Machine, World
 from comitia.frontends.registry import PRIMARY
 from comitia.kernel import Protocol, Slot
 from comitia.kernel.admission import DiskIdentity
 from comitia.node.host import Host
+from comitia.node.member_names import member_called, name_number
+from comitia.node.transport.handshake import Handshake
+from comitia.system.addresses import Address
 
 LOOPBACK_HTTP = f"127.0.0.1:{HTTP_PORT}"
 
 
 class NodeFile(NamedTuple):
-    """The settings in a machine's configuration file, which nobody edits after a change."""
+    """The settings in a machine's configuration file.  Its certificate names `node` too."""
 
     node: int
     cluster: str
     members: dict[str, str]
+    initial_cluster_state: str = "new"
 
 
 def identity_of(host: Host) -> DiskIdentity:
@@ -54,7 +61,10 @@ class OperatedCluster(SimulatedCluster):
         self._frontends, self.checks_members = (PRIMARY,), True
         self.on_loopback = plan.on_loopback
         """Whether every member serves HTTP at the same address, on its machine's loopback."""
+        self.site = plan.site
+        self._names = NameService(world, self.site.cache_s) if self.site.cache_s else None
         self.files: dict[int, NodeFile] = {}
+        self._certificates: dict[Machine, int] = {}
         self.destroyed: set[int] = set()
         """The machines that never return."""
         self.on_start: list[Callable[[int, Host], None]] = []
@@ -80,15 +90,45 @@ class OperatedCluster(SimulatedCluster):
 
     def start_node(self, id: int, lists_founders: bool = False) -> int:
         """Start a new machine as node `id`, which lists the present members; return the machine."""
-        assert self.configuration is not None
-        present = sorted(self.configuration.members & self.places.keys() - {id})
-        members = {str(each): str(self.peer_address(self.places[each])) for each in present}
         at = self.add_machine()
-        self.files[at] = NodeFile(id, self.name, self._founders if lists_founders else members)
-        self.node_ids[at] = id
-        self.world.note(self.machine(at).name, f"is a new machine, configured as n{id}")
-        self.start(at)
+        self.install(at, id, lists_founders)
         return at
+
+    def install(self, at: int, id: int, lists_founders: bool = False) -> None:
+        """Give a machine the configuration and the certificate of node `id`, and start it."""
+        members = self._founders if lists_founders else self._present_members()
+        members = {name: address for name, address in members.items() if name != str(id)}
+        self.files[at], self.node_ids[at] = NodeFile(id, self.name, members), id
+        self.world.note(self.machine(at).name, f"is configured as n{id}, with {members}")
+        self.start(at)
+
+    def _present_members(self) -> dict[str, str]:
+        assert self.configuration is not None
+        return {
+            str(id if self.site.lists_ids else name_number(id)): str(
+                self.peer_address(self.places[id])
+            )
+            for id in sorted(self.configuration.members & self.places.keys())
+        }
+
+    def peer_address(self, id: int) -> Address:
+        return super().peer_address(id) if self._names is None else Address(f"db{id}", PEER_PORT)
+
+    def start(self, id: int) -> None:
+        if (machine := self.machine(id)).process is None:
+            self._certificates[machine] = self.files[id].node
+            if self._names is not None:
+                self._names.on_start(self.peer_address(id).host, machine)
+        super().start(id)
+
+    async def restart(self, at: int) -> None:
+        """Stop the node on a machine cleanly, and start it with its present files."""
+        await self.stop(at)
+        self.start(at)
+
+    def member_called(self, number: int) -> int:
+        """Return the ID that the name with `number` means now."""
+        return member_called(number, self.configuration.members if self.configuration else ())
 
     def switch_off(self, at: int) -> None:
         """End the node on a machine, and let no fault start it again."""
@@ -113,8 +153,9 @@ class OperatedCluster(SimulatedCluster):
         """Whether a present member has lost its disk."""
         return self.configuration is not None and bool(self.lost & self.configuration.members)
 
-    def machine_of(self, id: int) -> int | None:
-        """Return the machine that an operator means by `id`: the member's, or the newest."""
+    def machine_of(self, number: int) -> int | None:
+        """Return the machine that an operator means by a name: the member's, or the newest."""
+        id = self.member_called(number)
         started = [at for at, each in self.node_ids.items() if each == id]
         return self.places.get(id, max(started, default=None))
 
@@ -160,6 +201,21 @@ class OperatedCluster(SimulatedCluster):
         )
 
     def _add_checks(self, id: int, host: Host) -> None:
+        def check_certificate(
+            _: object, hello: Handshake, transport: asyncio.Transport
+        ) -> str | None:
+            assert isinstance(transport, Endpoint)
+            certified_id = self._certificates.get(transport.peer.process.machine)
+            return host.links.certificate_error(certified_id, hello)
+
+        # The simulated network encrypts nothing, but knows whose certificate TLS would show.
+        add_hook(
+            self.world,
+            host.links,
+            "authentication_error",
+            check_certificate,
+            mark="operators.certificate-checked",
+        )
         for callback in self.on_start:
             callback(id, host)
         file = self.files[id]

@@ -1,4 +1,7 @@
-"""The commands for a running cluster: how each calls `comitia.ops`, and what it promises."""
+"""The commands for a running cluster: how each calls `comitia.ops`, and what it promises.
+
+Their arguments are what an operator types: the numbers in names, and rarely IDs.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from typing import ClassVar, NamedTuple
 from comitia.cluster_sim.operators.cluster import OperatedCluster
 from comitia.cluster_sim.operators.configuration import Configuration
 from comitia.kernel import QuorumRule
+from comitia.node.member_names import is_handed_out, member_called, name_number, with_names
 from comitia.ops import membership
 from comitia.ops.backup import BackupSummary, take_backup
 from comitia.ops.leadership import transfer_leadership
@@ -25,6 +29,7 @@ class Session(NamedTuple):
 
     nodes: tuple[str, ...]
     echo: OnProgress
+    has_older_command: bool = False
 
 
 class Command:
@@ -59,7 +64,7 @@ class Command:
         if quorums:
             cluster.world.count_mark("operators.plan-shows-quorums")
         return (not voters or int(voters[1]) == len(after.voters)) and (
-            not quorums or after.rule in ("", quorums[1])
+            not quorums or with_names(after.rule, ()) in ("", with_names(quorums[1], ()))
         )
 
 
@@ -78,18 +83,20 @@ class Add(Command):
         return f"members add n{self.id}{peer}{' --learner' * self.learner}"
 
     def plan(self, session: Session) -> Plan:
-        nodes, echo = session
+        nodes, echo, _ = session
         return membership.plan_addition(nodes, self.id, self.address, echo, learner=self.learner)
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
         role = configuration.learners if self.learner else configuration.voters
-        return self.id in role and cluster.places.get(self.id, self.at) == self.at
+        id = configuration.called(self.id)
+        return id in role and cluster.places.get(id, self.at) == self.at
 
     def steps(self, before: Configuration, ids: Collection[int]) -> Iterator[Configuration]:
-        if self.id not in before.members:
-            yield before.with_learner(self.id)
+        if (id := before.called(self.id)) not in before.members:
+            id = member_called(self.id, ids)
+            yield before.with_learner(id)
         if not self.learner:
-            yield before.with_voter(self.id)
+            yield before.with_voter(id)
 
 
 @dataclass
@@ -106,11 +113,11 @@ class Promote(Command):
         return membership.plan_promotion(session.nodes, self.id, session.echo)
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
-        return self.id in configuration.voters
+        return configuration.called(self.id) in configuration.voters
 
     def steps(self, before: Configuration, ids: Collection[int]) -> Iterator[Configuration]:
-        if self.id in before.learners:
-            yield before.with_voter(self.id)
+        if (id := before.called(self.id)) in before.learners:
+            yield before.with_voter(id)
 
 
 @dataclass
@@ -127,11 +134,11 @@ class Demote(Command):
         return membership.plan_demotion(session.nodes, self.id)
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
-        return self.id in configuration.learners
+        return configuration.called(self.id) in configuration.learners
 
     def steps(self, before: Configuration, ids: Collection[int]) -> Iterator[Configuration]:
-        if self.id in before.voters:
-            yield before.with_learner(self.id)
+        if (id := before.called(self.id)) in before.voters:
+            yield before.with_learner(id)
 
 
 @dataclass
@@ -140,6 +147,7 @@ class Remove(Command):
 
     mark = "operators.remove"
     id: int
+    _meant: int = field(default=0, init=False)
 
     def __str__(self) -> str:
         return f"members remove n{self.id}"
@@ -148,10 +156,11 @@ class Remove(Command):
         return membership.plan_removal(session.nodes, self.id)
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
-        return self.id not in configuration.members
+        self._meant = self._meant or configuration.called(self.id)
+        return self._meant not in configuration.members
 
     def steps(self, before: Configuration, ids: Collection[int]) -> Iterator[Configuration]:
-        yield before.without(self.id)
+        yield before.without(before.called(self.id))
 
 
 @dataclass
@@ -163,6 +172,7 @@ class Replace(Command):
     at: int
     successor: int | None = None
     http: str | None = None
+    _meant: int = field(default=0, init=False)
     _needs_vote: bool = field(default=False, init=False)
 
     def __str__(self) -> str:
@@ -171,36 +181,43 @@ class Replace(Command):
 
     def plan(self, session: Session) -> Plan | None:
         found = plan_replacement(session.nodes, self.id, self.successor, self.http)
+        if session.has_older_command and is_handed_out(found.new) and found.needs_id:
+            found = found._replace(new=found.planned.free)
         if found.done:
             self._needs_vote = False  # it says what the successor is
             return None
         return Plan(found.description, lambda: found.execute(session.echo))
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
-        if self.id in configuration.members:
-            self._needs_vote = self.id in configuration.voters
+        self._meant = self._meant or configuration.called(self.id)
+        if self._meant in configuration.members:
+            self._needs_vote = self._meant in configuration.voters
             return False
         role = configuration.voters if self._needs_vote else configuration.members
         return cluster.node_ids.get(self.at) in role
 
     def steps(self, before: Configuration, ids: Collection[int]) -> Iterator[Configuration]:
-        for new in {self.successor} if self.successor else set(ids) - before.voters - {self.id}:
+        old = before.called(self.id)
+        unnamed = set(ids) - before.voters - {old}
+        for new in {before.called(self.successor)} if self.successor else unnamed:
             if new not in before.members:
                 yield before.with_learner(new)
-            if self.id in before.members:
-                yield before.with_successor(self.id, new)
-            else:
-                yield before.with_voter(new)
-        for reserved in before.learners - {self.id} if self.successor is None else ():
+            yield (
+                before.with_successor(old, new) if old in before.members else before.with_voter(new)
+            )
+        for reserved in before.learners - {old} if self.successor is None else ():
             yield before.without(reserved)
 
     def is_shown(
         self, cluster: OperatedCluster, plan: str, before: Configuration, after: Configuration
     ) -> bool:
-        leaving, joining = before.members - after.members - {self.id}, after.voters - before.voters
-        if any(not re.search(rf"(leave: .*|becomes )n{id}\b", plan) for id in leaving):
-            return False
-        if joining and self.id not in before.members and "is not a member" not in plan:
+        old = before.called(self.id)
+        leaving, joining = before.members - after.members - {old}, after.voters - before.voters
+        for id in leaving:  # the command takes back an ID that it has reserved in vain
+            is_own = name_number(id) == cluster.files[self.at].node and "its disk takes" in plan
+            if not is_own and not re.search(rf"(leave: .*|becomes )n{id}\b", plan):
+                return False
+        if joining and old not in before.members and "is not a member" not in plan:
             return False
         return super().is_shown(cluster, plan, before, after)
 
@@ -246,7 +263,8 @@ class Transfer(Command):
         transfer_leadership(session.nodes, self.id)
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
-        return any(host.view.leader == host.id == self.id for host in cluster.running().values())
+        leaders = (host.id for host in cluster.running().values() if host.view.leader == host.id)
+        return self.id in map(name_number, leaders)
 
 
 @dataclass
@@ -268,7 +286,9 @@ class SetPriority(Command):
 
     def holds(self, cluster: OperatedCluster, configuration: Configuration) -> bool:
         placements = (host.application.placement.current for host in cluster.hosts().values())
-        return any(each.of(self.id).priority == self.priority for each in placements)
+        return any(
+            each.of(configuration.called(self.id)).priority == self.priority for each in placements
+        )
 
 
 @dataclass

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations
 
 from comitia.kernel import QuorumRule, View
+from comitia.node.member_names import member_called
 from comitia.ops.cluster_status import node_names
 from comitia.ops.quorum_report import describe_rule
 from comitia.quorums.rules import Family, listed_quorums
@@ -47,6 +48,10 @@ class Configuration:
     def spares(self) -> frozenset[int]:
         """The members that are in no minimal quorum."""
         return self.members.difference(*self.commit, *self.elect)
+
+    def called(self, number: int) -> int:
+        """Return the ID that the name with `number` means."""
+        return member_called(number, self.members)
 
     def can_serve(self, who: Iterable[int]) -> bool:
         """Return whether `who` can both elect and commit."""

@@ -10,6 +10,7 @@ from comitia.cluster_sim.operators.cluster import OperatedCluster
 from comitia.cluster_sim.operators.effects import EffectChecks
 from comitia.cluster_sim.operators.operator import INTERRUPTED, Operator
 from comitia.cluster_sim.operators.writer import Writer
+from comitia.node.member_names import name_number
 from comitia.ops import restore
 from comitia.ops.errors import OperationError
 from comitia.ops.rescue.surviving_data import read_surviving_data
@@ -50,7 +51,8 @@ class NewClusters:
         """Rescue the data of those `survivors` that have any, with at least the first `keys`."""
         cluster, plan = self._cluster, list[str]()
         await asyncio.gather(*map(cluster.stop, cluster.running()))
-        left = [id for id in survivors if id in cluster.places and id not in cluster.lost]
+        disks = sorted(cluster.places.keys() - cluster.lost)
+        left = [id for id in disks if name_number(id) in survivors]
         directories = tuple(map(self._fetch, left))
 
         def command(data: Path) -> NewCluster:

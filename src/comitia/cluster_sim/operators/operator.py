@@ -9,14 +9,17 @@ from random import Random
 from typing import TypeVar
 
 from comitia.cluster_sim.backups import check_backup
-from comitia.cluster_sim.operators.cluster import LOOPBACK_HTTP, OperatedCluster
+from comitia.cluster_sim.operators.blame import check_blame
+from comitia.cluster_sim.operators.cluster import OperatedCluster
 from comitia.cluster_sim.operators.commands import Command, Session, TakeBackup
 from comitia.cluster_sim.operators.effects import Attempt, EffectChecks, Outcome
 from comitia.cluster_sim.workstation import Workstation
 from comitia.ops.admin_requests import ChangeOutcomeUnknown
+from comitia.ops.bootstrap_risk import bootstrap_risks
 from comitia.ops.cluster_health import ClusterHealth, assess_health
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status
 from comitia.ops.errors import OperationError
+from comitia.system.remedy import Remedy
 
 T = TypeVar("T")
 
@@ -37,6 +40,10 @@ class Operator:
         self._cluster, self._world, self._effects = cluster, cluster.world, effects
         self._name, self.workstation = f"admin{number}", Workstation(cluster.world, number)
         self.rng = Random(f"{cluster.world.seed} operator {number}")
+        self.seat: int | None = None
+        """The machine whose node it asks, whatever that is; otherwise it chooses a member."""
+        self.bootstrap_risks: list[Remedy] = []
+        """The warnings that `comitia doctor` would have added to the last status."""
 
     def note(self, text: str) -> None:
         """Add a line to the log of the run."""
@@ -47,20 +54,22 @@ class Operator:
         cluster = self._cluster
         running = cluster.running()
         usable = [at for at in cluster.ids if at in running and not cluster.is_stray(running[at])]
-        at = self.rng.choice(usable or cluster.ids)
+        at = self.seat or self.rng.choice(usable or cluster.ids)
         if cluster.on_loopback:
             self.workstation.loopback = cluster.machine(at)
-            return Session((LOOPBACK_HTTP,), self.note)
-        return Session((cluster.http_address(at),), self.note)
+        return Session((cluster.http_address(at),), self.note, cluster.site.has_older_command)
 
     async def status(self) -> ClusterHealth | None:
         """Run `comitia status`; return None if the node does not answer."""
-        nodes, _ = self._log_in()
+        nodes = self._log_in().nodes
         try:
             found, failed, _ = await self.workstation.call(lambda: cluster_status(nodes))
         except ClusterUnreachable:
             return None
-        return assess_health(found, failed)
+        health = assess_health(found, failed)
+        self.bootstrap_risks = bootstrap_risks(found, health.members)
+        check_blame(self._cluster, health)
+        return health
 
     async def work(self, command: Command) -> Attempt:
         """Run `command` like a busy person; return the last attempt."""

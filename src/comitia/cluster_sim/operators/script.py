@@ -22,6 +22,7 @@ from comitia.cluster_sim.operators.new_clusters import NewClusters
 from comitia.cluster_sim.operators.operator import Operator
 from comitia.cluster_sim.operators.writer import Writer
 from comitia.cluster_sim.zone_faults import draw_rule
+from comitia.node.member_names import name_number
 from comitia.quorums import choose, members_of
 from comitia.quorums.rules import rule_of
 
@@ -34,6 +35,8 @@ MAX_MEMBERS = 6
 START_S = 0.2
 """An operator waits about this long between the start of a node and a command that needs it."""
 ATTEMPTS = 3
+NOTICE_S = 2.5
+"""Within this time, a new node has dialled the members twice."""
 TOLERANT_SHARE = 0.5
 """The share of the rounds after which the cluster must tolerate a failure again.  The others leave
 small clusters and odd quorum systems to the next round.
@@ -69,6 +72,8 @@ class Script:
             await self._settle(
                 needs_spare=each.kind == "grow" or self._rng.random() < TOLERANT_SHARE
             )
+            if cluster.site.heeds_warnings:
+                await self._advice.heed_warnings()
 
     async def _settle(self, needs_spare: bool = False) -> None:
         cluster = self._cluster
@@ -126,13 +131,55 @@ class Script:
                 cluster.destroy(at)
             elif fate < 0.85:  # otherwise it stays down until the status advises its start
                 cluster.start(at)
-                replacements.append(commands.Replace(id, at))
+                replacements.append(commands.Replace(name_number(id), at))
         await asyncio.sleep(rng.uniform(START_S, 1))
         if rng.random() < 0.5:
             await self._outwait_second_cluster()
         if replacements and rng.random() < 0.6:
             other = self._draw_command(rng.choice([*COMMANDS])) if rng.random() < 0.3 else None
             await self._together([replacements[0], other or replacements[-1]])
+
+    async def _lost_disk(self) -> None:
+        """One machine returns with an empty disk."""
+        at = await self._lose_one_disk()
+        self._cluster.start(at)
+
+    async def _lost_machine(self) -> None:
+        """One machine never returns."""
+        self._cluster.destroy(await self._lose_one_disk())
+
+    async def _lose_one_disk(self) -> int:
+        """Return the machine of a member that has lost its disk while the cluster had a spare."""
+        cluster = self._cluster
+        await self._settle(needs_spare=True)
+        self._advice.safe_keys = len(self.writer.acknowledged)
+        await cluster.wait_until_caught_up()
+        cluster.lose_disk(at := self._rng.choice(cluster.ids))
+        return at
+
+    async def _newcomer(self) -> None:
+        """An operator adds a node as the manual says, often under a name that is taken."""
+        cluster, rng, operator = self._cluster, self._rng, self._operators[0]
+        names = {file.node for file in cluster.files.values() if file.cluster == cluster.name}
+        used = sorted({*map(name_number, cluster.places)})
+        number = rng.choice((max(names) + 1, rng.choice(used)))  # the next, for all that it knows
+        at = cluster.start_node(number, rng.random() < 0.5)
+        if number in used:
+            self._world.count_mark("operators.taken-name")
+        await asyncio.sleep(NOTICE_S)
+        for seat in (at, None):
+            operator.seat = seat
+            if (health := await operator.status()) and health.reference.voters and health.troubles:
+                self._world.fail("blame", f"a new node troubles the members: {health.troubles}")
+        if len(self._configuration.members) < MAX_MEMBERS:
+            attempt = await operator.run(commands.Add(number, at, str(cluster.peer_address(at))))
+            await self._advice.follow_refusal(attempt)
+
+    async def _restarts(self) -> None:
+        """All members restart, one after the other."""
+        for at in [*self._cluster.ids]:
+            await self._cluster.restart(at)
+            await self._advice.heal(needs_spare=False)
 
     async def _restore(self) -> None:
         cluster, keys, operator = self._cluster, len(self.writer.acknowledged), self._operators[0]
@@ -228,15 +275,16 @@ class Script:
     def _draw_command(self, kind: str) -> Command:
         rng, configuration = self._rng, self._configuration
         voters, learners = sorted(configuration.voters), sorted(configuration.learners)
-        anyone, has_room = rng.choice(voters + learners), len(voters + learners) < MAX_MEMBERS
+        anyone = name_number(rng.choice(voters + learners))
+        has_room = len(voters + learners) < MAX_MEMBERS
         needs = self._cluster.protocol.quorum_needs
         match kind:
             case "add" if has_room:
                 return self._addition(learner=rng.random() < 0.3)
             case "promote" if learners:
-                return commands.Promote(rng.choice(learners))
+                return commands.Promote(name_number(rng.choice(learners)))
             case "promote" | "demote":
-                return commands.Demote(rng.choice(voters))
+                return commands.Demote(name_number(rng.choice(voters)))
             case "replace" if has_room:
                 return self._replacement(anyone)
             case "quorums" if needs is not None:
@@ -247,7 +295,7 @@ class Script:
                 zones = [voters[start : start + 2] for start in range(0, len(voters), 2)]
                 return commands.SetQuorums(draw_rule(rng, needs, zones))
             case "transfer" | "quorums":
-                return commands.Transfer(rng.choice(voters))
+                return commands.Transfer(name_number(rng.choice(voters)))
             case "priority":
                 return commands.SetPriority(anyone, rng.choice((0, next(self._priorities))))
             case "backup":
@@ -258,7 +306,7 @@ class Script:
         """Return commands that concern the same nodes as `command`."""
         match command:
             case commands.Replace(old, at, int(new)):
-                joins = new not in self._configuration.members
+                joins = self._configuration.called(new) not in self._configuration.members
                 address = str(self._cluster.peer_address(at))
                 vote = commands.Add(new, at, address) if joins else commands.Promote(new)
                 return [vote, vote, commands.Remove(old), commands.Remove(new), copy(command)]
@@ -269,7 +317,7 @@ class Script:
     def _start_node(self) -> tuple[int, int]:
         """Start a machine with the next ID; the other operator may have chosen the same."""
         cluster = self._cluster
-        taken = {*cluster.places, *self._configuration.members, *cluster.lost}
+        taken = {*map(name_number, (*cluster.places, *self._configuration.members, *cluster.lost))}
         if self._rng.random() < 0.9:
             taken |= {
                 cluster.files[at].node
@@ -284,11 +332,11 @@ class Script:
 
     def _replacement(self, old: int) -> Command:
         cluster, rng, configuration = self._cluster, self._rng, self._configuration
-        spares = sorted(configuration.spares - {old})
-        others = spares or sorted(configuration.voters - {old})
+        spares = sorted(configuration.spares - {configuration.called(old)})
+        others = spares or sorted(configuration.voters - {configuration.called(old)})
         if others and rng.random() < (0.8 if spares else 0.1):
             new = rng.choice(others)
-            return commands.Replace(old, cluster.places[new], new)
+            return commands.Replace(old, cluster.places[new], name_number(new))
         new, at = self._start_node()
         names_it = not cluster.on_loopback and rng.random() < 0.5
         return commands.Replace(old, at, new, cluster.http_address(at) if names_it else None)

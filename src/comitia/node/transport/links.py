@@ -467,7 +467,11 @@ class PeerLinks:
         tls = transport.get_extra_info("ssl_object")
         if tls is None and self.keyring.optional:
             return None
-        certified_id = self.keyring.peer_id(tls)
+        return self.certificate_error(self.keyring.peer_id(tls), hello)
+
+    def certificate_error(self, certified_id: NodeId | None, hello: Handshake) -> str | None:
+        """Return why the certificate of `certified_id` is not that of the sender of `hello`."""
+        peer = hello.identity.node
         if certified_id == peer or (
             certified_id is not None and self._is_renumbered(certified_id, hello)
         ):
