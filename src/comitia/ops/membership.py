@@ -128,12 +128,8 @@ def _id_to_add(status: NodeStatus, number: int, address: str | None) -> int:
         return number if newcomers else max(earlier, default=number)
     if address in newcomers or (newcomers and address is None and id in status.voters):
         raise MembershipError(
-            f"n{id} is a member already, and the node at {address or newcomers[0]} is another one",
-            remedy(
-                "stop that one, and empty its data directory",
-                Step("start new", status.free),
-                Step("members add", status.free),
-            ),
+            f"n{id} is a member already: stop the other node, at {address or newcomers[0]}",
+            remedy("", Step("start new", status.free), Step("members add", status.free)),
         )
     return id
 

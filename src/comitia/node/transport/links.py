@@ -575,9 +575,9 @@ class PeerLinks:
         self.predecessors[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
-    def on_caller(self, hello: Handshake) -> None:
-        self.newcomers.on_caller(hello)
+    def on_caller(self, hello: Handshake) -> str | None:
         self._check_survivor(hello)
+        return self.newcomers.on_caller(hello)
 
     def _check_survivor(self, hello: Handshake) -> None:
         """Stop this node if `hello` shows that its cluster is a second one beside the sender's."""

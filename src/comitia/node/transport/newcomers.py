@@ -37,25 +37,31 @@ class Newcomers:
             at.numeric != own.peer.numeric for at in addresses
         )
 
-    def on_caller(self, hello: Handshake) -> None:
-        """Note a newcomer with a taken ID, or help one that cannot find the members."""
+    def on_caller(self, hello: Handshake) -> str | None:
+        """Note a newcomer with a taken ID, and help one that asks for this machine's first ID.
+
+        All in its `members` may have new IDs, and would then only say that it has a wrong address.
+        Return a better reason to refuse it, if there is one.
+        """
         own, intro = own_entry(hello), hello.report and hello.report.introduction
-        is_ours = hello.identity.cluster == self._identity.cluster
+        peer, local = hello.identity, self._identity
+        is_ours = (peer.cluster, peer.protocol) == (local.cluster, local.protocol)
         if not is_ours or own is None or intro is None or intro.cluster:
-            return
+            return None
         if self.has_taken_id(hello):
             self._forget_silent()
             self._with_taken_id[str(own.peer)] = own.id, asyncio.get_running_loop().time()
-        elif not intro.founding and self._had_id(hello.to) and self._is_unknown(own.id):
-            # All in its `members` may have new IDs.  It learns them when this node dials it.
-            self._book.merge([own])
+        if self._gate is None or not self._had_id(hello.to):
+            return None
+        if (refusal := self._gate.admission.refusal(own.id, intro)) is not None:
+            return refusal.reason
+        if all(each.id != own.id for each in self._book.entries):
+            self._book.merge([own])  # it learns the IDs when this node dials it
+        return None
 
     def _had_id(self, id: NodeId) -> bool:
         own = self._book.entry(self._identity.node)
         return own is not None and own.listed == id != 0
-
-    def _is_unknown(self, id: NodeId) -> bool:
-        return self._known_disk(id) is None and all(each.id != id for each in self._book.entries)
 
     def _known_disk(self, id: NodeId) -> bytes | None:
         if self._gate is None or not (identity := self._gate.admission.identity).cluster:

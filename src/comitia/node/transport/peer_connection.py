@@ -62,8 +62,10 @@ class ConnectionOwner(Protocol):
         name, which is sent to the old node to make it stop serving.
         """
 
-    def on_caller(self, hello: Handshake) -> None:
-        """Called with the handshake of an authenticated node, whichever ID it has dialled."""
+    def on_caller(self, hello: Handshake) -> str | None:
+        """Called with the handshake of an authenticated node, whichever ID it has dialled; may
+        return a reason to refuse it.
+        """
 
     def on_successor(self, peer: NodeId, name: str) -> None:
         """Called when the node at the address of `peer` says that this cluster is obsolete: the
@@ -258,9 +260,9 @@ class InboundConnection(PeerConnection):
         if origin is not None and origin[1] and hello.supports_successor:
             self.transport.write(frames.frame(frames.SUCCESSOR, origin[1].encode()))
         unauthenticated = self._links.authentication_error(hello, self.transport)
-        if unauthenticated is None:  # a survivor may ask for an ID that went with the lost disk
-            self._links.on_caller(hello)
-        reason = origin[0] if origin else handshake.objection(hello, self._links.identity)
+        # Before `objection`: the caller may ask for an ID that went with a lost disk.
+        reason = self._links.on_caller(hello) if unauthenticated is None else None
+        reason = origin[0] if origin else reason or handshake.objection(hello, self._links.identity)
         reason = reason or unauthenticated or self._links.check_hello(hello.identity.node, hello)
         if reason is not None:
             self._links.on_refusing(hello.identity.node, address, reason)
