@@ -9,14 +9,27 @@ import pytest
 from comitia import protocols
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan
 from comitia.cluster_sim.run import run, run_checked
+from comitia.node.transport.links import PeerLinks
 from comitia.ops import conditional_change
 
 SEEDS = 300
-body_for = conditional_change._body_for
+body_for, check_hello = conditional_change._body_for, PeerLinks.check_hello
 
 
 def without_field(name: str):
     return lambda *arguments: {k: v for k, v in body_for(*arguments).items() if k != name}
+
+
+def renumbered_unless_configured(links, certified_id, hello) -> bool:
+    peer = hello.identity.node
+    listed = [entry.listed for entry in hello.addresses if entry.id == peer]
+    return certified_id in listed and not links.book.configures(peer)
+
+
+def check_hello_and_blame_its_id(links, src, hello):
+    if (reason := check_hello(links, src, hello)) is not None:
+        links.refusals[src] = reason
+    return reason
 
 
 class Defect(NamedTuple):
@@ -51,6 +64,16 @@ DEFECTS = [
         "the leader guesses who replaces whom",
         "comitia.ops.conditional_change._body_for", without_field("replaces"),
         "planned-effects", 315,
+    ),
+    Defect(
+        "a node refuses a listed member whose certificate has its first ID",
+        "comitia.node.transport.links.PeerLinks._is_renumbered", renumbered_unless_configured,
+        "advice", 0,
+    ),
+    Defect(
+        "a newcomer's refusal counts against the member whose ID it claims",
+        "comitia.node.transport.links.PeerLinks.check_hello", check_hello_and_blame_its_id,
+        "blame", 0,
     ),
 ]  # fmt: skip
 

@@ -392,7 +392,7 @@ def _cause_of_loss(id: int, reason: str) -> str:
     """Return why the member `id` can never vote again, without the advice in `reason`."""
     if has_lost_data(id, reason):
         return re.split("[;:] ", reason)[0]
-    return f"n{id} has lost its disk, and the node in its place has no vote yet"
+    return f"n{id} runs on another disk than the one with its votes"
 
 
 def _taken_names(

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from comitia.node.admin.fault_tolerance import no_answer_message
 from comitia.node.admin.status import NodeStatus
 from comitia.node.member_names import free_number, name_number
+from comitia.node.transport.handshake import answering_instead
 from comitia.quorums.rules import can_serve, system_of
 from comitia.quorums.survival import failures_tolerated
 from comitia.system.remedy import Remedy, Step, remedy
@@ -19,6 +20,12 @@ def has_lost_data(id: int, reason: str | None) -> bool:
     Members of every version pass on the refusals of their handshakes as text.
     """
     return re.search(rf"{Step('members replace', id)}\b", reason or "") is not None
+
+
+def has_earlier_disk(id: int, reason: str) -> bool:
+    """Return whether `reason` says that the machine of member `id` answers under an earlier ID."""
+    other = answering_instead(reason, id)
+    return other is not None and other < id and name_number(other) == name_number(id)
 
 
 def members_at(reference: NodeStatus, node: NodeStatus) -> list[int]:
@@ -61,7 +68,11 @@ class RecoveryAdvice:
         self._superseded = {
             predecessor_of(reference, status) or 0 for status in found.values()
         }.intersection(troubles)
-        self.lost = self._superseded | {id for id in troubles if has_lost_data(id, troubles[id])}
+        self.lost = self._superseded | {
+            id
+            for id, why in troubles.items()
+            if has_lost_data(id, why) or has_earlier_disk(id, why)
+        }
         """The members that can never vote again."""
         connected = {peer.node for peer in reference.peers if peer.connected}
         silent = {id for id in troubles if troubles[id] == no_answer_message(id)}
@@ -103,7 +114,10 @@ class RecoveryAdvice:
         return can_serve(self._reference.system, self._voters - ids)
 
     def _replacements(self) -> Iterator[Remedy]:
-        running = self._names({*self._found, *self._superseded})
+        # A node that has data of this cluster, but takes no part in it, gets no new ID.
+        usable = [s for s in self._found.values() if s.outside is None or not s.cluster_id]
+        in_place = (predecessor_of(self._reference, status) or status.node for status in usable)
+        running = self._names([*in_place, *(status.node for status in usable)])
         for name in self._to_replace:
             start = () if name in running else (Step("start empty", name),)
             yield remedy(f"n{name} has lost its data", *start, Step("members replace", name))

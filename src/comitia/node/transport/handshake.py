@@ -4,6 +4,7 @@ connection.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 import msgspec
@@ -78,6 +79,12 @@ def own_entry(handshake: Handshake) -> AddressEntry | None:
 def is_misdirected(refusal: str, peer: NodeId) -> bool:
     """Return whether `refusal` is the `objection` of another node than the dialled `peer`."""
     return refusal.startswith(f"{name_of(peer)} {_MISDIRECTED}")
+
+
+def answering_instead(refusal: str, peer: NodeId) -> NodeId | None:
+    """Return the node that has answered for the dialled `peer`, if `refusal` says so."""
+    found = re.match(rf"{name_of(peer)} {_MISDIRECTED}: n(\d+) ", refusal)
+    return None if found is None else int(found[1])
 
 
 def whereabouts(entries: Iterable[AddressEntry]) -> dict[NodeId, Whereabouts]:

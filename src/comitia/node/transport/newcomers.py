@@ -43,7 +43,7 @@ class Newcomers:
         All in its `members` may have new IDs, and would then only say that it has a wrong address.
         Return a better reason to refuse it, if there is one.
         """
-        own, intro = own_entry(hello), hello.report and hello.report.introduction
+        own, intro = own_entry(hello), None if hello.report is None else hello.report.introduction
         peer, local = hello.identity, self._identity
         is_ours = (peer.cluster, peer.protocol) == (local.cluster, local.protocol)
         if not is_ours or own is None or intro is None or intro.cluster:
