@@ -68,12 +68,12 @@ DEFECTS = [
     Defect(
         "a node refuses a listed member whose certificate has its first ID",
         "comitia.node.transport.links.PeerLinks._is_renumbered", renumbered_unless_configured,
-        "advice", 0,
+        "advice", 17,
     ),
     Defect(
         "a newcomer's refusal counts against the member whose ID it claims",
         "comitia.node.transport.links.PeerLinks.check_hello", check_hello_and_blame_its_id,
-        "blame", 0,
+        "blame", 8,
     ),
 ]  # fmt: skip
 
