@@ -30,7 +30,7 @@ sys.dont_write_bytecode = False
 settings.register_profile("comitia", deadline=None, derandomize="CI" in os.environ)
 settings.load_profile("comitia")
 
-pytest_plugins = ["comitia.testing", "pytester", "selection"]
+pytest_plugins = ["comitia.testing", "pytester", "results", "selection"]
 
 REAL_STARTS = ("tests/cli/", "tests/extension/", "tests/released/")
 """The start of a process is the subject of these tests, and of those marked `real_start`."""

@@ -4,25 +4,19 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 2 * * *"
-  workflow_dispatch:
+  workflow_dispatch: # before a release
 
 permissions:
   contents: read
 
 jobs:
   verdict:
-    name: .ci/${{ github.event_name == 'schedule' && 'nightly' || 'run' }}
+    name: .ci/${{ github.event_name == 'workflow_dispatch' && 'release' || 'run' }}
     runs-on: ubuntu-24.04
     container:
       image: python:3.11-bookworm
       options: --init --privileged # tests mount small disks and trace processes
     timeout-minutes: 360
-    strategy:
-      fail-fast: false
-      matrix:
-        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","hdfs","orms","couchdb","explorer","databases","torture","redis","store"]' || '[""]') }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -35,10 +29,7 @@ jobs:
         with:
           node-version: 20
       - run: git config --global --add safe.directory "$PWD"
-      - if: matrix.part == ''
-        run: bash .ci/run
-      - if: matrix.part != ''
-        run: bash .ci/nightly ${{ matrix.part }}
+      - run: bash .ci/${{ github.event_name == 'workflow_dispatch' && 'release' || 'run' }}
 
   platforms:
     name: first tier on ${{ matrix.os }}, Python ${{ matrix.python }}

@@ -1,6 +1,6 @@
 """Seed, search and history campaigns on real Dask and Spark clusters with two local workers.
 
-`.ci/nightly engines` runs these tests.
+`.ci/release engines` runs these tests.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Other people's CouchDB clients, which `.ci/nightly couchdb` installs, also on bad days."""
+"""Other people's CouchDB clients, which `.ci/release couchdb` installs, also on bad days."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """PouchDB's own tests of integration and of map/reduce pass.
 
-`.ci/nightly couchdb` runs them: COMITIA_POUCHDB_TESTS names the directory `tests` of PouchDB's
+`.ci/release couchdb` runs them: COMITIA_POUCHDB_TESTS names the directory `tests` of PouchDB's
 repository, and NODE_PATH the packages from npm.
 """
 

@@ -1,7 +1,7 @@
 """HDFS with automatic failover, using three members as its ZooKeeper ensemble.
 
 It needs Java 8 on the PATH, and COMITIA_HADOOP_JARS set to a directory with the jars of Hadoop 2.7.
-`.ci/nightly hdfs` installs both.
+`.ci/release hdfs` installs both.
 """
 
 from __future__ import annotations

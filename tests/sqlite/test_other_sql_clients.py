@@ -1,4 +1,4 @@
-"""The clients of libSQL and rqlite, and the ORMs above them.  `.ci/nightly orms` installs them."""
+"""The clients of libSQL and rqlite, and the ORMs above them.  `.ci/release orms` installs them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The seeds of the tests that `.ci/nightly` runs: other ones every night, and more on request."""
+"""The seeds of the tests that `.ci/release` runs: new ones for each commit, more on request."""
 
 from __future__ import annotations
 

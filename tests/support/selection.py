@@ -1,8 +1,7 @@
-"""A pytest plugin with the options that divide the tests among the README, CI and the night."""
+"""A pytest plugin with the options that divide the tests among the README, CI and a release."""
 
 from __future__ import annotations
 
-from pathlib import Path
 from zlib import crc32
 
 import pytest
@@ -16,12 +15,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--part", default="0/1", metavar="K/N", help="run one in N of the `slow` searches"
     )
-    parser.addoption(
-        "--write-passed", type=Path, metavar="FILE", help="list the tests that pass in FILE"
-    )
-    parser.addoption(
-        "--omit-passed", type=Path, metavar="FILE", help="leave out the tests that FILE lists"
-    )
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -32,8 +25,6 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     part, parts = map(int, config.getoption("--part").split("/"))
-    record = config.getoption("--omit-passed")
-    passed = set(record.read_text("utf-8").splitlines()) if record else set()
     unwanted_marks = {
         "heavy": config.getoption("--quick"),
         "in_memory": config.getoption("--store") != "memory",
@@ -41,7 +32,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
     def is_left_out(item: pytest.Item) -> bool:
         marks = {mark.name for mark in item.iter_markers()}
-        if item.nodeid in passed or any(map(unwanted_marks.get, marks)):
+        if any(map(unwanted_marks.get, marks)):
             return True
         is_long_search = "slow" in marks and item.nodeid.startswith(COMPUTATIONS)
         return is_long_search and crc32(item.nodeid.encode()) % parts != part % parts
@@ -49,9 +40,3 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     left_out = set(filter(is_left_out, items))
     items[:] = [item for item in items if item not in left_out]
     config.hook.pytest_deselected(items=list(left_out))
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    if record := terminalreporter.config.getoption("--write-passed"):
-        reports = terminalreporter.stats.get("passed", ())
-        record.write_text("".join(f"{report.nodeid}\n" for report in reports), "utf-8")

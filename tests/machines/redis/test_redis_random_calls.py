@@ -6,7 +6,7 @@ sends 2,000 commands of each type for each of 50 seeds, 1,400,000 in all, instea
 `-k seed7-` selects one seed, and `--stepwise` resumes at the last difference found.  Another
 1,008,000 commands go through the leader of a cluster.
 
-The server is the `redis-server` on the PATH: Debian's 7.0, or in `.ci/nightly redis` also a current
+The server is the `redis-server` on the PATH: Debian's 7.0, or in `.ci/release redis` also a current
 Redis and Valkey, which get the later commands too.
 """
 
