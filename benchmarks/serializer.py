@@ -6,14 +6,18 @@ python benchmarks/serializer.py [--count 50000]
 from __future__ import annotations
 
 import argparse
+import enum
 import pickle
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from functools import partial
 from typing import Any
+from uuid import UUID
+
+from pydantic import BaseModel
 
 from comitia.bft.objects.classes import KnownClasses
 from comitia.bft.objects.state import StateSerializer
@@ -36,6 +40,48 @@ class Entry:
     item: str
 
 
+class Status(enum.Enum):
+    HELD = enum.auto()
+
+
+class Guest(BaseModel):
+    name: str
+    email: str
+    age: int
+
+
+class Line(BaseModel):
+    item: str
+    price: Decimal
+
+
+class Booking(BaseModel):
+    id: UUID
+    guest: Guest
+    arrival: date
+    made: datetime
+    status: Status
+    lines: list[Line]
+    note: str = ""
+
+
+def guest(n: int) -> Guest:
+    return Guest(name=f"guest {n}", email=f"guest{n}@example.org", age=n % 90)
+
+
+def booking(n: int) -> Booking:
+    made = datetime.fromtimestamp(n, UTC)
+    lines = [Line(item=f"item {n + each}", price=Decimal(n)) for each in range(2)]
+    return Booking(
+        id=UUID(int=n << 96),
+        guest=guest(n),
+        arrival=made.date(),
+        made=made,
+        status=Status.HELD,
+        lines=lines,
+    )
+
+
 class Shop:
     def __init__(self, data: Any) -> None:
         self.data = data
@@ -50,6 +96,8 @@ STATES: dict[str, Callable[[int], Any]] = {
     "dataclasses with a time and a decimal": lambda n: Order(
         n, datetime.fromtimestamp(n, UTC), Decimal(n)
     ),
+    "pydantic models": guest,
+    "pydantic bookings of four models, with an ID, dates and decimals": booking,
 }
 
 

@@ -253,7 +253,7 @@ def test_a_random_default_is_found_in_the_rehearsal_and_no_client_can_trigger_it
     before = founded(old, kept)
     call(before, old, "place", old.Order("a"))
     new = install(RANDOM)
-    assert "not deterministic" in restarted(before, new, kept).rehearse(new.digest)
+    assert "Order.remark was not stored" in restarted(before, new, kept).rehearse(new.digest)
     with pytest.raises(TypeError, match="other classes or fields"):
         call(founded(new), old, "place", old.Order("a"))
 
@@ -397,3 +397,47 @@ def test_only_the_data_of_a_released_version_keep_their_zone_and_seed(tmp_path):
     (tmp_path / "object").write_text("app:App")
     assert probe("7") == [hashed("7"), "9", "0"]
     assert (tmp_path / "code" / "hash-seed").read_text() == "7"
+
+
+SHIFTED = FIRST.replace("    SMALL = 1", "    TINY = 1\n    SMALL = 2")
+SLOTTED = FIRST.replace("@dataclass\n", "@dataclass(slots=True)\n")
+RENAMED = FIRST.replace("Order", "Purchase").replace("class App:", "Order = Purchase\nclass App:")
+
+
+def with_an_order_and_a_size(install, kept, level):
+    old = install(FIRST)
+    machine = founded(old, kept)
+    machine.feature_level = lambda: level
+    machine.object.orders += old.Order("a"), old.Size.SMALL
+    return machine
+
+
+@pytest.mark.parametrize("source", [SHIFTED, SLOTTED, RENAMED], ids=["enum", "kind", "name"])
+@pytest.mark.parametrize("level", [5, 6])
+def test_a_change_that_released_replicas_would_misread_waits_for_the_level(install, source, level):
+    before = with_an_order_and_a_size(install, kept := {}, level)
+    machine = restarted(before, new := install(source), kept)
+    machine.feature_level = lambda: level
+    if level == 5:
+        assert "need feature level 6" in machine.rehearse(new.digest)
+    else:
+        assert machine.rehearse(new.digest) == ""
+        machine.switch(new.digest)
+        order, size = machine.object.orders
+        assert (machine.header.code, order.item, size.name) == (new.digest, "a", "SMALL")
+
+
+def test_below_level_6_a_field_may_be_added_and_snapshots_have_no_names_of_members(install):
+    before = with_an_order_and_a_size(install, kept := {}, 5)
+    assert b"SMALL" not in b"".join(before.snapshot())
+    machine = restarted(before, new := install(SECOND), kept)
+    machine.feature_level = lambda: 5
+    assert machine.rehearse(new.digest) == ""
+
+
+@pytest.mark.parametrize("level", [5, 6])
+def test_no_replica_votes_for_code_that_would_lose_a_field(install, level):
+    before = with_an_order_and_a_size(install, kept := {}, level)
+    machine = restarted(before, new := install(FIRST.replace("item: str", "thing: str = ''")), kept)
+    machine.feature_level = lambda: level
+    assert "Order has no field 'item'" in machine.rehearse(new.digest)

@@ -133,7 +133,7 @@ def test_an_audit_accepts_a_long_chain_once_all_replicas_can_save_it(level, monk
 
     monkeypatch.setattr(Shop, "keep", comitia.command(keep))
     one, other = started(), started()
-    one.feature_level = lambda: level
+    one.feature_level = other.feature_level = lambda: level
     if level < 5:
         with pytest.raises(comitia.NotExecuted, match="could not be saved"):
             call(one, "keep", 0)
@@ -309,7 +309,7 @@ def test_mutated_calls_neither_stop_nor_split_replicas():
         ("address", ValueError, "bad <object object>$"),
         ("object", KeyError, "KeyError"),
         ("exit", RuntimeError, "SystemExit"),
-        ("group", RuntimeError, "both"),
+        ("group", ExceptionGroup, "both"),
         ("memory", MemoryError, "Shop.fail"),
         ("recursion", RecursionError, "Shop.fail"),
         ("result", TypeError, "was executed, but the result must be int"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 import pytest
-from releases import release
+from programs import release
 from timeouts import copy_in_use
 
 import comitia

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 import pytest
-from releases import SHOP, release
+from programs import SHOP, release
 
 from comitia.embedded.code_dependencies import dependencies, is_library_file
 

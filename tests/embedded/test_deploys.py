@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from releases import SHOP, release, second_version
+from programs import SHOP, release, second_version
 from timeouts import copy_in_use, wait
 
 import comitia

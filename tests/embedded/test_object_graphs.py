@@ -55,11 +55,13 @@ def test_random_graphs_come_back_like_their_deep_copies_and_with_equal_bytes():
 
 
 def test_the_nested_layout_has_the_bytes_of_released_versions():
-    """Members compare these bytes, and PBFT's replicas sign them."""
+    """PBFT's replicas sign these bytes below feature level 6."""
+    released = Serializer(Node)
+    released.declares_fields = False
     shared = Node(1, [2**70, float("nan")])
     orders = {n: Node(n, None) for n in range(9)}
     value = [shared, {shared, Frozen("a"), (1, "x"), None}, orders, Row(1, [shared]), Frozen("a")]
-    assert hashlib.sha256(values.pack(value)).hexdigest()[:16] == "04285ae4e5805d7c"
+    assert hashlib.sha256(released.pack(value)).hexdigest()[:16] == "04285ae4e5805d7c"
 
 
 @pytest.mark.campaign

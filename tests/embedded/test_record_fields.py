@@ -71,12 +71,48 @@ def test_a_field_that_was_renamed_is_what_the_class_says(version):
 def test_no_value_is_dropped_in_silence(version):
     data = values.pack(version("item: str", "note: str = ''")(item="table", note="fragile"))
     version("item: str")
-    try:
-        kept = values.unpack(data)
-    except LookupError as error:
-        assert "Order has no field 'note'; if it was renamed or removed" in str(error)
-    else:
-        assert vars(kept)["note"] == "fragile"
+    with pytest.raises(
+        LookupError, match="Order has no field 'note'; if it was renamed or removed"
+    ):
+        values.unpack(data)
+
+
+def hook(line):
+    return f"@staticmethod\n    def __upgrade__(given):\n        {line}\n        return given"
+
+
+def test_a_hook_that_expects_unknown_fields_does_no_harm_when_a_field_is_added(version):
+    data = values.pack(version("remark: str = ''")(remark="fragile"))
+    fields = "remark: str = ''", "count: int = 1"
+    new = version(*fields, more=hook("given['remark'] = given.pop('note')"))
+    assert values.unpack(data) == new(remark="fragile")
+    version(*fields, more=hook("given['remark'] = given.pop('note', '')"))
+    with pytest.raises(LookupError, match="changes 'remark', although fields were only added"):
+        values.unpack(data)
+
+
+@pytest.mark.parametrize(
+    ("line", "told"),
+    [
+        ("given['remrak'] = given.pop('note')", "no field 'remrak'"),
+        ("given['remark'] = given.pop('ntoe')", r"Order.__upgrade__ has raised KeyError\('ntoe"),
+        ("given = None", "must return a dict"),
+    ],
+)
+def test_a_mistake_in_the_hook_is_named(version, line, told):
+    data = values.pack(version("note: str = ''")(note="fragile"))
+    version("remark: str = ''", more=hook(line))
+    with pytest.raises(LookupError, match=told):
+        values.unpack(data)
+
+
+def test_a_cycle_survives_a_change_of_fields(version):
+    order = version("links: list")(links=[])
+    order.links.append(order)
+    data = values.pack(order)
+    version("links: list", "count: int = 1")
+    found = values.unpack(data)
+    assert found.links[0] is found and found.count == 1
 
 
 def test_members_that_lack_a_field_are_told_none_that_has_its_default(version):

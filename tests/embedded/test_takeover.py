@@ -10,7 +10,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from releases import SHOP, release, second_version
+from programs import SHOP, release, second_version
 from timeouts import wait
 
 import comitia

@@ -28,7 +28,9 @@ errors = [getattr(comitia, name) for name in released if name[0].isupper()]
 errors += [kind for kind in map(pkgutil.resolve_name, sys.argv[2:]) if issubclass(kind, Exception)]
 kept = [Holder(7, "host"), Place("lock", "x", [(7, "", "me")], 0)]
 kept += [kind.__new__(kind, "why") for kind in errors]
-data = Values(int).pack(kept)
+values = Values(int)
+values.declares_fields = False  # as PBFT's replicas write them beside released ones
+data = values.pack(kept)
 assert list(map(type, Values(int).unpack(data))) == list(map(type, kept))
 print(data.hex())
 """

@@ -1032,7 +1032,6 @@ NAMES: dict[str, str] = {
     "embedded.proxy.Handle": "embedded.proxy.ObjectProxy",
     "embedded.proxy.Remote": "embedded.proxy.MethodProxy",
     "embedded.record_fields.assumed": "embedded.record_fields.fields_by_position",
-    "embedded.record_fields.fill": "embedded.record_fields.fill_defaults",
     "embedded.schema_check.AGAIN_S": "embedded.schema_check.RETRY_S",
     "embedded.schema_check.Agreement": "embedded.schema_check.SchemaCheck",
     "embedded.schema_check.Met": "embedded.schema_check.SchemaNames",

@@ -46,6 +46,7 @@ from comitia.embedded.mutation_check import MutationCheck
 from comitia.embedded.object_contents import object_contents
 from comitia.embedded.serialization import (
     UNREADABLE,
+    ContentSerializer,
     Field,
     ReleasedReader,
     SchemaUsage,
@@ -118,11 +119,12 @@ decode_head = msgspec.msgpack.Decoder(_Head).decode
 class ObjectMachine:
     """The replicated state machine that holds the user's Python object and distributed locks."""
 
-    service_name, content_format = "object", "1"
+    service_name, content_format = "object", "2"
 
     def __init__(self, instance: Any) -> None:
         self.kind = type(instance)
         self.serializer = Serializer(self.kind)
+        self.content_serializer = ContentSerializer(self.kind)
         self._released_reader = ReleasedReader(self.serializer)
         self.methods = replicated_methods(self.kind)
         self.object = instance
@@ -306,6 +308,8 @@ class ObjectMachine:
         method = self._functions[command[0]]
         try:
             self.arguments(command, usage)
+            if usage is not None and usage.unknown_fields:  # which it has only recorded
+                self.arguments(command)
         except UNREADABLE as error:
             raise NotExecuted(
                 f"{method.function.__qualname__}: the process that runs the member does not "
@@ -359,7 +363,12 @@ class ObjectMachine:
             raise NotExecuted(
                 f"not all members know {error}: pass a value there when all run the same code"
             ) from error
-        return [command[0], *packed, *command[3:]]
+        shortened = [command[0], *packed, *command[3:]]
+        try:
+            self.arguments(shortened)  # `__upgrade__` now sees a difference
+        except UNREADABLE as error:
+            raise NotExecuted(f"not all members have the same fields, and {error}") from error
+        return shortened
 
     def _check_code(self, command: Command) -> None:
         """Compare the code for a method call with its proposer's.  Raises OutdatedCode."""
@@ -582,7 +591,7 @@ class ObjectMachine:
         if not self.level:
             return None  # each member still has the object that its own constructor has made
         entries = MAX_INLINE_ENTRIES if self.can_fork else math.inf
-        of_object = object_contents(self.serializer, self.object, query, entries)
+        of_object = object_contents(self.content_serializer, self.object, query, entries)
         return chain(of_object, self.coordination.contents(query))
 
     def digest(self) -> bytes:

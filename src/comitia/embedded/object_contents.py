@@ -10,8 +10,7 @@ from typing import Any
 import msgspec
 
 from comitia.embedded.fork_snapshot import run_in_fork
-from comitia.embedded.record_fields import fields
-from comitia.embedded.serialization import SerializationError, Serializer, TooManyEntries
+from comitia.embedded.serialization import ContentSerializer, SerializationError, TooManyEntries
 from comitia.machines.contents import SCHEMA, ContentQuery, Contents
 
 WHOLE = "the object"
@@ -19,7 +18,7 @@ _Items = list[tuple[str, bytes]]
 
 
 def object_contents(
-    serializer: Serializer, instance: Any, query: ContentQuery, inline_entries: float
+    serializer: ContentSerializer, instance: Any, query: ContentQuery, inline_entries: float
 ) -> Contents:
     """Hash `instance`, in a forked child if it has more than `inline_entries`.  Raises OSError."""
     if query.part not in ("", WHOLE):
@@ -33,18 +32,19 @@ def object_contents(
         raise OSError(str(error)) from error
 
 
-def _hashes(serializer: Serializer, instance: Any, query: ContentQuery, entries: float) -> _Items:
+def _hashes(
+    serializer: ContentSerializer, instance: Any, query: ContentQuery, entries: float
+) -> _Items:
     parts = {WHOLE: instance}
     if query.part:
         parts = {f"attribute {k}": v for k, v in getattr(instance, "__dict__", {}).items()}
     classes: set[Any] = set()
     items = [
-        (name, sha256(serializer.pack(value, entries, by_value=True, classes=classes)).digest())
+        (name, sha256(serializer.pack(value, entries, classes=classes)).digest())
         for name, value in parts.items()
     ]
     # While a program is upgraded, a class may have a further field at some members.
-    declared = ((SCHEMA + kind.__qualname__, " ".join(fields(kind)).encode()) for kind in classes)
-    return items + sorted(each for each in declared if each[1])
+    return items + [(SCHEMA + name, text.encode()) for name, text in serializer.schemas(classes)]
 
 
 def _decoded(pieces: Iterator[bytes]) -> Contents:

@@ -19,7 +19,7 @@ from comitia.embedded.decorators import (
 )
 from comitia.embedded.determinism import in_replicated_method
 from comitia.embedded.machine import MAX_BYTES
-from comitia.embedded.serialization import Serializer
+from comitia.embedded.serialization import CallerSerializer
 from comitia.embedded.timeouts import left_s
 from comitia.embedded.watch import ReplicatedWatch
 from comitia.machines.reply import Reply
@@ -205,7 +205,7 @@ class ObjectProxy:
 
         If the proxy is pickled, the receiving process calls `reopen` to recreate it.
         """
-        own, serializer = self.__dict__, codec or Serializer(kind)
+        own, serializer = self.__dict__, codec or CallerSerializer(kind)
         own["_comitia"] = access, kind, reopen
         access.users.add(self)
         for name, method in replicated_methods(kind).items():

@@ -1,7 +1,6 @@
 """The declared fields of a class: dataclasses, attrs, pydantic, NamedTuple and msgspec have them.
 
-Values are serialized with their field names, so that another version of the class can read them.  A
-new field gets its default, and the class's `__upgrade__` handles renamed and removed fields.
+`serialization/records.py` uses them to read what another version of the class has stored.
 """
 
 from __future__ import annotations
@@ -10,74 +9,107 @@ import dataclasses
 import sys
 import types
 import typing
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
 from functools import cache, cached_property
 from inspect import getattr_static
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
-Default = Callable[[Any], Any]
-"""A function that returns a field's default value for the object being built."""
+_CONSTANT_FACTORIES = (
+    list, dict, set, frozenset, tuple, deque, Counter, OrderedDict, defaultdict,
+    str, bytes, bytearray, int, float, bool, Decimal,
+)  # fmt: skip
+
+
+class Default(NamedTuple):
+    """The default of a field."""
+
+    make: Callable[[Any], Any]
+    """Returns the value for the instance that it gets."""
+    factory: Any = None
+    """The function that the class has declared, if any."""
+
+    @property
+    def is_constant(self) -> bool:
+        """Whether all members get the same value, as from `list` or `lambda: defaultdict(int)`."""
+        factory = typing.get_origin(self.factory) or self.factory
+        if not isinstance(factory, types.FunctionType):
+            return factory is None or factory in _CONSTANT_FACTORIES
+        code, scope = factory.__code__, factory.__builtins__ | factory.__globals__
+        has_inner_code = any(isinstance(each, types.CodeType) for each in code.co_consts)
+        if code.co_argcount or code.co_freevars or has_inner_code:
+            return False
+        return all(any(scope.get(name) is f for f in _CONSTANT_FACTORIES) for name in code.co_names)
 
 
 @cache
 def fields(kind: Any) -> Mapping[str, Default | None]:
-    """Return a dict of the fields that the class `kind` declares, by name.
-
-    Each value is a function that produces the field's default, or None if there is no default.
-    """
+    """Return the fields that the class `kind` declares, each with its default or None."""
     for name in ("__pydantic_fields__", "model_fields"):  # the latter before version 2.10
         found = getattr(kind, name, None) if hasattr(kind, "__pydantic_validator__") else None
         if isinstance(found, dict):
             return {name: _of_pydantic(field) for name, field in found.items()}
     if issubclass(kind, msgspec.Struct):
         return {
-            field.name: _made_by(field.default, field.default_factory, msgspec.NODEFAULT)
+            field.name: _default(field.default, field.default_factory, msgspec.NODEFAULT)
             for field in msgspec.structs.fields(kind)
         }
     if dataclasses.is_dataclass(kind):
         return {
-            field.name: _made_by(field.default, field.default_factory, dataclasses.MISSING)
+            field.name: _default(field.default, field.default_factory, dataclasses.MISSING)
             for field in dataclasses.fields(kind)
         }
     if hasattr(kind, "__attrs_attrs__"):
         return {field.name: _of_attrs(field.default) for field in kind.__attrs_attrs__}
     if issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
-        defaults = kind._field_defaults
         return {
-            name: (lambda instance, value=defaults[name]: value) if name in defaults else None
-            for name in kind._fields
+            name: _default(kind._field_defaults.get(name, ...), ..., ...) for name in kind._fields
         }
     if "pydantic" in sys.modules and isinstance(found := getattr(kind, "__fields__", None), dict):
-        return {  # pydantic 1
-            name: None if field.required else (lambda instance, field=field: field.get_default())
-            for name, field in found.items()
+        return {
+            name: None if field.required else _of_library(field) for name, field in found.items()
         }
     return {}
 
 
-def _made_by(default: Any, factory: Any, missing: Any) -> Default | None:
+def private_attributes(kind: Any) -> dict[str, Default | None]:
+    """Like `fields`, for the private attributes of a pydantic model."""
+    undefined = sys.modules["pydantic_core"].PydanticUndefined
+    return {
+        name: _of_library(each) if each.default_factory or each.default is not undefined else None
+        for name, each in kind.__private_attributes__.items()
+    }
+
+
+def _default(value: Any, factory: Any, missing: Any) -> Default | None:
     if factory is not missing:
-        return lambda instance: factory()
-    return None if default is missing else lambda instance: default
+        return Default(lambda instance: factory(), factory)
+    return None if value is missing else Default(lambda instance: value)
 
 
 def _of_attrs(default: Any) -> Default | None:
     attr = sys.modules["attr"]
-    if default is attr.NOTHING:
-        return None
-    if isinstance(default, attr.Factory):
-        return default.factory if default.takes_self else lambda instance: default.factory()
-    return lambda instance: default
+    if not isinstance(default, attr.Factory):
+        return _default(default, attr.NOTHING, attr.NOTHING)
+    factory = default.factory
+    return Default(factory if default.takes_self else lambda instance: factory(), factory)
 
 
 def _of_pydantic(field: Any) -> Default | None:
-    if field.is_required():
-        return None
     if getattr(field, "default_factory_takes_validated_data", False):
-        return lambda instance: field.default_factory(vars(instance))
-    return lambda instance: field.get_default(call_default_factory=True)
+        return Default(
+            lambda instance: field.default_factory(vars(instance)), field.default_factory
+        )
+    return None if field.is_required() else _of_library(field)
+
+
+def _of_library(field: Any) -> Default:
+    """Return the default of a field of pydantic 1 or 2, whose `get_default` copies a value."""
+    factory = field.default_factory
+    return Default(lambda instance: (factory or field.get_default)(), factory)
 
 
 def attributes_of(value: Any) -> dict[str, Any]:
@@ -103,13 +135,6 @@ def declared_attributes(kind: Any) -> tuple[str, ...]:
         if isinstance(member, types.MemberDescriptorType) and not name.startswith("__")
     ]
     return tuple(dict.fromkeys([*fields(kind), *slots]))
-
-
-def fill_defaults(instance: Any, kind: type) -> None:
-    """Give `instance` the defaults of fields that were added after it was serialized."""
-    for name, default in fields(kind).items():
-        if default is not None and not hasattr(instance, name):
-            object.__setattr__(instance, name, default(instance))
 
 
 def fields_by_position(kind: type, values: Sequence[Any]) -> dict[str, Any]:

@@ -214,7 +214,7 @@ def _by_value(machine: ObjectMachine, reply: bytes, state: bytes) -> bytes:
     result = machine.serializer.unpack(reply[1:])
     if reply.startswith(b"!"):  # its notes have line numbers
         result = type(result).__qualname__, result.args
-    return machine.serializer.pack((result, machine.unpack_object(state)), by_value=True)
+    return machine.content_serializer.pack((result, machine.unpack_object(state)))
 
 
 def _difference(one: ObjectMachine, other: ObjectMachine) -> str:

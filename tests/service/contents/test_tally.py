@@ -15,6 +15,7 @@ def vote(digest, source=0, format="1", **parts):
 A, B, C, ABSTAINS = vote("a"), vote("b"), vote("c"), Vote(9)
 VIEW = View("", 1, 1, 0, 0, (1, 2, 3), (4,))
 OLD, NEW = {f"{SCHEMA}Order": b"item"}, {f"{SCHEMA}Order": b"item note"}
+RENAMED = {f"{SCHEMA}Purchase": b"item"}
 CASES = {
     "all equal": ([A, A, A], "agreed", ()),
     "one is down": ([A, A], "agreed", ()),
@@ -27,6 +28,8 @@ CASES = {
     "a fresh copy does not count": ([A, B, vote("b", source=2)], "disputed", (2, 3)),
     "two copies of one count once": ([A, vote("b", 7), vote("b", 7)], "disputed", (2, 3)),
     "another release": ([A, vote("b", format="2"), vote("b", format="2")], "unconfirmed", ()),
+    "a renamed class": ([vote("a", **OLD), vote("a", **RENAMED), A], "agreed", ()),
+    "damage beside it": ([vote("b", **OLD), vote("a", **RENAMED), A], "outvoted", (1,)),
     "other code": ([vote("a", **OLD), vote("b", **NEW), vote("b", **NEW)], "unconfirmed", ()),
 }
 

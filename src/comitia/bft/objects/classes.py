@@ -39,7 +39,8 @@ class KnownClasses:
         self._packages = {_package(base.__module__) for base in root.__mro__} - {"comitia"}
         bodies = [body for each in replicated_methods(root).values() for _, body in each.bodies]
         annotated = _annotated_classes(bodies)
-        declared = self._reachable_from(root)
+        modules = self._reachable_from(root)
+        declared = {kind for each in modules for kind in _classes_in(each) if _is_of_program(kind)}
         standard = {
             kind
             for module in _VALUE_MODULES
@@ -55,6 +56,14 @@ class KnownClasses:
             and (annotated.intersection(kind.__mro__) or self._is_data(kind))
         )
         """The classes that a client may send."""
+        known = set(map(id, self.all.values()))
+        self.aliases = {
+            f"{'' if module.__name__ == root.__module__ else module.__name__}:{name}": kind
+            for module in modules
+            for name, kind in vars(module).items()
+            if id(kind) in known
+        }
+        """The other names of those classes, under which earlier code may have stored them."""
 
     def _is_data(self, kind: Any) -> bool:
         is_own = _package(kind.__module__) in self._packages
@@ -68,9 +77,9 @@ class KnownClasses:
             if "<locals>" not in kind.__qualname__ and not hasattr(kind, "__del__")
         }
 
-    def _reachable_from(self, root: type) -> set[type]:
-        """Return the classes of the program's modules, and of the modules that these import."""
-        found: set[type] = set()
+    def _reachable_from(self, root: type) -> list[ModuleType]:
+        """Return the program's modules, and the modules that these import."""
+        found: list[ModuleType] = []
         seen: set[str] = set()
         pending = [base.__module__ for base in root.__mro__]
         while pending:
@@ -78,7 +87,7 @@ class KnownClasses:
             if name in seen or _is_standard(name) or name not in sys.modules:
                 continue
             seen.add(name)
-            found.update(filter(_is_of_program, _classes_in(sys.modules[name])))
+            found.append(sys.modules[name])
             if _package(name) in self._packages:
                 pending += _imported_by(sys.modules[name])
         return found

@@ -16,7 +16,11 @@ from comitia.bft.objects.classes import KnownClasses
 from comitia.bft.objects.environment import environment
 from comitia.bft.objects.program import Program, Source, imported, program_of
 from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
-from comitia.bft.objects.state import ReleasedStateSerializer, StateSerializer
+from comitia.bft.objects.state import (
+    ReleasedStateSerializer,
+    StateSerializer,
+    UndeclaredStateSerializer,
+)
 from comitia.embedded.code_dependencies import dependencies
 from comitia.embedded.code_digest import PYTHON
 from comitia.embedded.decorators import replicated_methods
@@ -33,6 +37,8 @@ from comitia.node.tls.keyring import write_atomically
 from comitia.system import seams
 from comitia.system.logging import Logger
 
+DECLARED_LEVEL = 6
+"""From this feature level on, snapshots name the fields of classes and the members of enums."""
 FIRST = "first"
 """Names the code with which the replica executed its log before the cluster agreed on any."""
 
@@ -57,8 +63,13 @@ class Code:
         self.format = _format_of(program, self.kind, self.version)
         """Replicas compare their results only if this is equal."""
         self.classes = KnownClasses(self.kind)  # after the format, which imports what methods do
-        self.serializer = StateSerializer(self.kind, self.classes.all)
+        self.serializer = StateSerializer(self.kind, self.classes.all, self.classes.aliases)
+        self.undeclared_serializer = UndeclaredStateSerializer(self.kind, self.classes.all)
         self.released_serializer = ReleasedStateSerializer(self.kind, self.classes.all)
+
+    def serializer_at(self, feature_level: int) -> StateSerializer:
+        """Return the serializer whose snapshots all replicas at `feature_level` write alike."""
+        return self.serializer if feature_level >= DECLARED_LEVEL else self.undeclared_serializer
 
     def construct(self) -> Any:
         """Return a new object."""
@@ -69,33 +80,35 @@ class Code:
     @cached_property
     def initial(self) -> bytes:
         """The bytes of a new object.  Raises TypeError and NotDeterministic."""
-        initial, name = self.serializer.save(self.construct()), self.kind.__name__
+        save, name = self.undeclared_serializer.save, self.kind.__name__  # as any release votes
+        initial = save(self.construct())
         if len(initial) > MAX_BYTES:
             raise TypeError(f"a new {name} may have at most {MAX_BYTES:,} bytes")
-        if self.serializer.save(self.construct()) != initial:
+        if save(self.construct()) != initial:
             raise NotDeterministic(
                 f"{name}.__init__ is not deterministic: it made two different objects; set such "
                 "attributes in a command, with comitia.now() or comitia.random()"
             )
         return initial
 
-    def converted(self, data: bytes, version: int, time_ms: int, number: int) -> bytes:
+    def converted(self, data: bytes, level: int, version: int, time_ms: int, number: int) -> bytes:
         """Load the object that `version` has saved as `data`, upgrade it, and save it again.
 
-        Raises UnfitCode.
+        `level` is the cluster's feature level.  Raises UnfitCode.
         """
         self.activate()
+        serializer = self.serializer_at(level)
         if self.version < version:
             raise UnfitCode(f"it has version {self.version}, and the object has version {version}")
         try:
             with ExecutionContext(time_ms, number):  # for the defaults of new fields
-                instance = self.serializer.load(data)
+                instance = serializer.load(data)
             if self.version > version and hasattr(instance, "upgrade"):
                 context = ExecutionContext(time_ms, number, "", instance, self.version)
                 with stack_budget(METHOD_FRAMES), context:
                     if failure := run_upgrade(instance, version):
                         raise UnfitCode(failure)
-            return self.serializer.save_checked(instance)
+            return serializer.save_checked(instance)
         except (DecodeError, SerializationError) as error:
             raise UnfitCode(str(error)) from error
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from copy import deepcopy
-from dataclasses import MISSING
 from inspect import getattr_static
 from typing import Any
 
@@ -12,7 +11,7 @@ import msgspec
 
 from comitia.embedded.record_fields import declared_attributes, fields
 
-_PLAIN_FACTORIES = (None, MISSING, msgspec.NODEFAULT, list, dict, set, frozenset, tuple)
+_PLAIN_FACTORIES = (None, list, dict, set, frozenset, tuple)
 
 
 class SortedSet(set[Any]):
@@ -82,24 +81,12 @@ def build(kind: Any, attributes: dict[str, Any]) -> Any:
 def with_defaults(kind: Any, attributes: dict[str, Any]) -> dict[str, Any]:
     """Add the defaults of missing fields, but let no client call `uuid4` or a similar factory."""
     defaults = {
-        name: default(None)
+        name: default.make(None)
         for name, default in fields(kind).items()
-        if name not in attributes and default and _default_factory(kind, name) in _PLAIN_FACTORIES
+        if name not in attributes and default and default.factory in _PLAIN_FACTORIES
     }
     complete = attributes | deepcopy(defaults)
     return {name: complete[name] for name in fields(kind) if name in complete} | complete
-
-
-def _default_factory(kind: Any, name: str) -> Any:
-    if hasattr(kind, "__attrs_attrs__"):
-        default = next(each.default for each in kind.__attrs_attrs__ if each.name == name)
-        return getattr(default, "factory", None)
-    if issubclass(kind, msgspec.Struct):
-        declared = {each.name: each for each in msgspec.structs.fields(kind)}
-    else:
-        tables = ("__dataclass_fields__", "__pydantic_fields__", "model_fields", "__fields__")
-        declared = next((getattr(kind, each) for each in tables if hasattr(kind, each)), {})
-    return getattr(declared.get(name), "default_factory", None)
 
 
 def may_set(kind: Any, name: str) -> bool:

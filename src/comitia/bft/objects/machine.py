@@ -35,7 +35,7 @@ from comitia.bft.objects.calls import (
     UNDONE,
     VERSION,
 )
-from comitia.bft.objects.code import Code, CodeStore, UnfitCode
+from comitia.bft.objects.code import DECLARED_LEVEL, Code, CodeStore, UnfitCode
 from comitia.bft.objects.history import CallHistory
 from comitia.bft.objects.methods import Method, methods_of
 from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
@@ -43,7 +43,9 @@ from comitia.bft.objects.shared_constants import stored_constant
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
 from comitia.embedded.machine import CHUNK, MAX_INLINE_ENTRIES, OutdatedCode
+from comitia.embedded.record_fields import fields
 from comitia.embedded.serialization import SerializationError, TooManyEntries
+from comitia.embedded.serialization.reduction import storage_of
 from comitia.kernel import DecodeError, NodeId
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
@@ -168,7 +170,7 @@ class BftObjectMachine(OpaqueObjectMachine):
         self.initial = self.code.initial
         self.object = self.code.construct()
         self._stored: bytes | None = None  # in place of the object, while no code can load it
-        self.feature_level: Callable[[], int] = lambda: ANY_GRAPH_LEVEL
+        self.feature_level: Callable[[], int] = lambda: DECLARED_LEVEL
         """Returns the feature level of the cluster."""
         self.header = Header()
         self.history = CallHistory()
@@ -237,7 +239,7 @@ class BftObjectMachine(OpaqueObjectMachine):
         try:
             if self._stored is None:
                 self._repair_for(code)
-            data = code.converted(self._saved(), header.version, header.time_ms, header.number)
+            data = self._converted(code, self.feature_level())
         except (UnfitCode, SerializationError, MemoryError) as error:
             self.failed_switch = f"the code {name} has not taken effect: {error or 'no memory'}"
             header.votes, self.may_differ = {}, True
@@ -256,23 +258,45 @@ class BftObjectMachine(OpaqueObjectMachine):
             if self.missing_code or name == header.code:
                 return ""
             try:
-                arguments = self._saved(), header.version, header.time_ms, header.number
+                data = self._converted(code, DECLARED_LEVEL)
             except SerializationError as error:
                 advice = f"let {self.kind.__name__}.__repair__(self) remove that value"
                 return "" if hasattr(code.kind, "__repair__") else f"{error}; {advice}"
-            data = code.converted(*arguments)
-            if data != code.converted(*arguments):
-                return f"`upgrade` or a new default is not deterministic: {DETERMINISM_ADVICE}"
+            if data != self._converted(code, DECLARED_LEVEL):
+                return f"`upgrade` or `__upgrade__` is not deterministic: {DETERMINISM_ADVICE}"
+            if self.feature_level() < DECLARED_LEVEL and not self._released_agree(code, data):
+                return f"its changes of records or enums need feature level {DECLARED_LEVEL}"
         except (UnfitCode, OutdatedCode) as error:
             return str(error)
         for message in code.missing_attributes(data):
             log.error(message)
         return ""
 
-    def _saved(self) -> bytes:
+    def _released_agree(self, code: Code, converted: bytes) -> bool:
+        """Return whether replicas of an earlier release would convert the object alike."""
+        kinds: set[Any] = set()
+        old, new = self.code.undeclared_serializer, code.undeclared_serializer
+        if self._stored is None:
+            self.code.activate()
+            old.pack(self.object, classes=kinds)
+        try:
+            released = self._converted(code, self.feature_level())
+            names = {kind: old.name(kind) for kind in kinds if fields(kind)}
+            if any(storage_of(kind) != storage_of(new.named(names[kind])) for kind in names):
+                return False
+        except (UnfitCode, LookupError):
+            return False
+        return released == new.save(code.serializer.load(converted))
+
+    def _converted(self, code: Code, level: int) -> bytes:
+        header = self.header
+        data = self._saved(level)
+        return code.converted(data, level, header.version, header.time_ms, header.number)
+
+    def _saved(self, level: int) -> bytes:
         self.code.activate()
         if self._stored is None:
-            return self.code.serializer.save_checked(self.object)
+            return self.code.serializer_at(level).save_checked(self.object)
         return self._stored
 
     def _repair_for(self, code: Code) -> None:
@@ -399,7 +423,10 @@ class BftObjectMachine(OpaqueObjectMachine):
 
     def _audit(self, command: Command, caller: str) -> tuple[bytes, list[bytes]]:
         """Execute a call on the object and on a copy; return its reply and the two digests."""
-        method, serializer = self._methods[command[0]], self.code.serializer
+        method, serializer = (
+            self._methods[command[0]],
+            self.code.serializer_at(self.feature_level()),
+        )
         limit: float = MAX_COMPARED_ENTRIES
         if self.feature_level() < ANY_GRAPH_LEVEL:
             serializer, limit = self.code.released_serializer, math.inf
@@ -478,7 +505,7 @@ class BftObjectMachine(OpaqueObjectMachine):
         if self._stored is not None:
             return chain([header], _equal_chunks(iter([self._stored])))
         self.code.activate()
-        serializer = self.code.serializer
+        serializer = self.code.serializer_at(self.feature_level())
         try:
             pieces = iter([serializer.save_checked(self.object, inline_entries)])
         except TooManyEntries:
@@ -498,7 +525,7 @@ class BftObjectMachine(OpaqueObjectMachine):
     def resume(self) -> None:
         """After a rescue, let the new cluster choose its code."""
         if self.header.code:
-            self._load(replace(self.header, code="", votes={}), self._saved())
+            self._load(replace(self.header, code="", votes={}), self._saved(self.feature_level()))
 
 
 def _equal_chunks(pieces: Iterator[bytes]) -> Iterator[bytes]:

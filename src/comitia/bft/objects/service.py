@@ -111,6 +111,7 @@ class ObjectService(ReplicaService):
         self._object = self._multiplexer.object_machine
         self._next_vote_ms = 0
         self._objection: str | None = None  # to the installed code, once it has been rehearsed
+        self._objected_at = 0  # the feature level at that time
         self._diagnosis = Diagnosis(self._object)
         self._differences = HonestDifferences(self._object)
         self.equal_settings = equal_settings(self._object.kind, not self._store.has_agreed)
@@ -234,7 +235,8 @@ class ObjectService(ReplicaService):
             return installed.version, contents
         if not machine.may_switch or (machine.header.code is UNSET and self._store.obstacle):
             return installed.version, b""
-        if self._objection is None:
+        if self._objection is None or (self._objection and self._objected_at != self.level):
+            self._objected_at = self.level
             self._objection = self.objection_to_code(name)
             if self._objection:
                 log.error(f"the installed code is unfit: {self._objection}", code=name)

@@ -16,6 +16,7 @@ from comitia.bft.objects.recursion import stack_budget
 from comitia.embedded.serialization import SerializationError, Serializer, TooManyEntries
 from comitia.embedded.serialization.encoder import EntryCounter, Options
 from comitia.embedded.serialization.layout import PIECES
+from comitia.embedded.serialization.records import KEEP_NAME, is_read_by_name
 from comitia.embedded.serialization.repetitions import MAX_BYTES as MAX_STATE_BYTES
 from comitia.embedded.serialization.value_types import ReleasedTypes
 from comitia.kernel import DecodeError
@@ -33,10 +34,13 @@ class StateSerializer(Serializer):
 
     for_signing = sorts_all_sets = bounded = True
 
-    def __init__(self, root: type, classes: Mapping[str, type]) -> None:
+    def __init__(
+        self, root: type, classes: Mapping[str, type], aliases: Mapping[str, type] | None = None
+    ) -> None:
         super().__init__(root)
         self._classes = {**classes, **_SETS, ":": root}
         self._names = {kind: name for name, kind in self._classes.items()}
+        self._classes = {**(aliases or {}), **self._classes}
 
     def save(self, instance: Any, entries: float = math.inf) -> bytes:
         """Return the bytes of the object.  Raises SerializationError and TooManyEntries.
@@ -64,22 +68,22 @@ class StateSerializer(Serializer):
         except TooManyEntries:
             raise
         except Exception as error:  # also MemoryError
-            raise SerializationError(f"{self._root.__name__} cannot be saved: {error}") from error
+            raise SerializationError(f"{self.root.__name__} cannot be saved: {error}") from error
         if len(data) > MAX_STATE_BYTES:
-            raise SerializationError(f"{self._root.__name__} exceeds {MAX_STATE_BYTES:,} bytes")
+            raise SerializationError(f"{self.root.__name__} exceeds {MAX_STATE_BYTES:,} bytes")
         return data
 
     def load(self, data: bytes) -> Any:
         """Return the object that `save` has written.  Raises DecodeError."""
         if len(data) > MAX_STATE_BYTES:
-            raise DecodeError(f"{self._root.__name__} exceeds {MAX_STATE_BYTES:,} bytes")
+            raise DecodeError(f"{self.root.__name__} exceeds {MAX_STATE_BYTES:,} bytes")
         try:
             with stack_budget(LOAD_FRAMES):
                 instance = self.unpack(data)
         except Exception as error:
-            raise DecodeError(f"no {self._root.__name__}: {error}") from error
-        if type(instance) is not self._root:
-            raise DecodeError(f"no {self._root.__name__}, but a {type(instance).__name__}")
+            raise DecodeError(f"no {self.root.__name__}: {error}") from error
+        if type(instance) is not self.root:
+            raise DecodeError(f"no {self.root.__name__}, but a {type(instance).__name__}")
         return instance
 
     def name(self, kind: type) -> str:
@@ -91,9 +95,14 @@ class StateSerializer(Serializer):
         return self._names[kind]
 
     def named(self, name: str) -> type:
-        if name not in self._classes:
-            raise LookupError(f"{name!r:.100} is not among the classes of {self._home}")
-        return self._classes[name]
+        if name in self._classes:
+            return self._classes[name]
+        moved = self._classes.get(name[name.find(":") :]) if self.declares_fields else None
+        if moved is None or not is_read_by_name(moved):
+            raise LookupError(
+                f"{name!r:.100} is not among the classes of {self._home}; {KEEP_NAME}"
+            )
+        return moved
 
     def may_call(self, kind: Any) -> bool:
         """Allow a constructor only if the class itself asks to be copied that way."""
@@ -103,7 +112,13 @@ class StateSerializer(Serializer):
         return reduces and super().may_call(kind)
 
 
-class ReleasedStateSerializer(StateSerializer):
+class UndeclaredStateSerializer(StateSerializer):
+    """Writes and reads records as replicas below feature level 6 do."""
+
+    declares_fields = False
+
+
+class ReleasedStateSerializer(UndeclaredStateSerializer):
     """Refuses what replicas below feature level 5 cannot save.
 
     An audit undoes a call after which the object cannot be saved, and all replicas must agree.
@@ -119,7 +134,7 @@ class ReleasedStateSerializer(StateSerializer):
         data = self._save(partial(self.pack, instance, entries, levels=RELEASED_LEVELS))
         if data.startswith(bytes([0x92, PIECES])):  # a list of two, and its tag
             raise SerializationError(
-                f"{self._root.__name__} has a long chain or a cycle through a set, which needs "
+                f"{self.root.__name__} has a long chain or a cycle through a set, which needs "
                 "feature level 5"
             )
         return data

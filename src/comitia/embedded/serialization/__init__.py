@@ -5,6 +5,8 @@
 | `serializer` | the entry point, and the names of classes |
 | `layout` | the format of the bytes |
 | `encoder`, `decoder` | walk a value and its encoding, without recursion |
+| `records` | the rule by which a changed class reads stored fields |
+| `generic_models` | finds a class such as `Page[int]` by its name |
 | `reduction` | takes an instance apart, as `copy` does |
 | `exceptions` | takes an exception apart, and builds it again |
 | `value_types` | the types of libraries, and those that a class declares |
@@ -16,10 +18,17 @@
 
 from comitia.embedded.serialization.errors import UNREADABLE, SerializationError, TooManyEntries
 from comitia.embedded.serialization.layout import Field, SchemaUsage
-from comitia.embedded.serialization.serializer import ReleasedReader, Serializer
+from comitia.embedded.serialization.serializer import (
+    CallerSerializer,
+    ContentSerializer,
+    ReleasedReader,
+    Serializer,
+)
 
 __all__ = [
     "UNREADABLE",
+    "CallerSerializer",
+    "ContentSerializer",
     "Field",
     "ReleasedReader",
     "SchemaUsage",

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Generator, Iterator, Sequence
-from types import GeneratorType
+from functools import partial
+from types import GeneratorType, NoneType
 from typing import Any
 
-from comitia.embedded.record_fields import fields, fields_by_position, fill_defaults
+from comitia.embedded.record_fields import fields, fields_by_position
 from comitia.embedded.serialization.cycle_repair import CycleRepair
-from comitia.embedded.serialization.exceptions import (
-    has_own_reduction,
-    new_exception,
-    set_attributes,
-)
+from comitia.embedded.serialization.exceptions import new_exception
 from comitia.embedded.serialization.layout import (
+    CALL,
     CLASS,
     CONVERTED,
     DICT,
@@ -23,6 +21,7 @@ from comitia.embedded.serialization.layout import (
     LIST,
     MADE,
     MAP,
+    MODEL_STATE,
     NAMED,
     NEW,
     NOTE_PLACES,
@@ -30,6 +29,7 @@ from comitia.embedded.serialization.layout import (
     PIECE,
     PIECES,
     REF,
+    SEPARATOR,
     SET,
     SHAPE,
     TEXT,
@@ -37,7 +37,16 @@ from comitia.embedded.serialization.layout import (
     Classes,
     SchemaUsage,
 )
-from comitia.embedded.serialization.reduction import is_atom, is_row, lists_fields
+from comitia.embedded.serialization.records import RecordReader
+from comitia.embedded.serialization.reduction import (
+    has_own_state,
+    is_atom,
+    is_model,
+    is_row,
+    is_simple,
+    lists_fields,
+)
+from comitia.embedded.serialization.value_types import STANDARD_MODULES
 
 Node = list[Any]
 Builder = Generator[Sequence[Any], list[Any], Any]
@@ -61,8 +70,11 @@ class _Decoder:
     def __init__(self, classes: Classes, usage: SchemaUsage | None, repair: CycleRepair) -> None:
         self._classes, self._usage, self._repair = classes, usage, repair
         self._refs = repair.values
-        self._shapes: list[tuple[str, Any, list[str], bool]] = []
-        self._kinds: dict[tuple[int, str], Any] = {}
+        self._shapes: list[tuple[Any, list[str], RecordReader | None]] = []
+        """Each class with its attributes, and with a reader unless they fit it as they are."""
+        self._readers: dict[str, RecordReader] = {}
+        self._fast_paths: dict[str, Callable[[Node], Any]] = {}
+        """By the name of a class whose first instance has passed all checks."""
         self._pieces: dict[int, Any] | None = None
 
     def run(self, root: Node) -> Any:
@@ -80,6 +92,7 @@ class _Decoder:
                 values.append(value)
             else:
                 if builder is None:
+                    self._fast_paths.clear()  # they refer to this decoder, which holds all values
                     return values[0]
             try:
                 nodes, values = iter(builder.send(values)), []
@@ -159,82 +172,108 @@ class _Decoder:
 
     def _shape(self, node: Node) -> Any:
         _, name, attributes, row = node
-        kind = self._classes.named(name)
+        kind, reader = self._classes.named(name), None
+        declaration = next(iter(attributes.values()), None) if type(attributes) is dict else None
+        fits = fields(kind).keys() == set(attributes) or not fields(kind)
+        if not (fits and is_simple(kind)) or declaration or hasattr(kind, "__upgrade__"):
+            reader = RecordReader(name, kind, self._classes, self._usage)
+            if type(attributes) is dict:
+                reader.declare(_declared(declaration) if declaration else attributes)
+            if fits and is_simple(kind) and fields(kind) and not reader.differs:
+                reader = None
         if self._usage is not None:
             self._usage.names.add((name, *attributes))
-        same = not (declared := fields(kind)) or declared.keys() == set(attributes)
-        self._shapes.append((name, kind, attributes, same))
+        self._shapes.append((kind, [*attributes], reader))
         return self._object([OBJECT, len(self._shapes) - 1, row])
 
     def _object(self, node: Node) -> Any:
         _, number, row = node
-        _, kind, attributes, same = self._shapes[number]
+        kind, attributes, reader = self._shapes[number]
         if len(row) != len(attributes):
             raise ValueError(f"a {kind.__qualname__} has {len(row)} values for {attributes}")
-        made = kind.__new__(kind)
-        self._refs.append(made)
-        if not same or list in map(type, row):
-            return self._fill_object(made, number, row)
+        made = kind.__new__(kind) if reader is None else reader.blank()
+        self._refs.append(_UNBUILT if made is None else made)
+        if reader is not None or list in map(type, row):
+            return self._fill_object(made, attributes, row, reader)
         made.__dict__.update(zip(attributes, row))  # noqa: B905 - checked above, which is faster
         return made
 
-    def _fill_object(self, made: Any, number: int, row: list[Any]) -> Builder:
-        name, kind, attributes, same = self._shapes[number]
-        own = made.__dict__
-        if self._pieces is not None:  # a frozenset in a cycle may need its hash before the end
-            own.update(
+    def _fill_object(
+        self, made: Any, attributes: list[str], row: list[Any], reader: RecordReader | None
+    ) -> Builder:
+        place = len(self._refs) - 1
+        # A frozenset in a cycle may need its hash before the end.
+        early = getattr(made, "__dict__", None) if self._pieces is not None else None
+        if early is not None:
+            early.update(
                 each for each in zip(attributes, row, strict=True) if type(each[1]) is not list
             )
         given = zip(attributes, (yield row), strict=True)
-        if self._pieces is not None:
-            own.clear()
-        if same:
-            own.update(given)
+        if early is not None:
+            early.clear()
+        if reader is None:
+            made.__dict__.update(given)
         else:
-            own.update(self._adapted(name, kind, dict(given)))
-            fill_defaults(made, kind)
+            made = self._refs[place] = reader.from_attributes(made, dict(given))
         return made
 
     def _made(self, node: Node) -> Any:
-        way, name, arguments = node[1:4]
-        if (kind := self._kinds.get((way, name))) is None:
-            kind = self._kinds[way, name] = self._constructor(way, name)
-        if len(node) > 4 or arguments[0] != LIST or list in map(type, arguments[1]):
-            return self._build(kind, *node[1:])
-        made = self._construct(kind, way, name, arguments[1], None)  # as for dates and decimals
+        if (fast_path := self._fast_paths.get(node[2])) is not None:
+            return fast_path(node)
+        return self._build(*node[1:])
+
+    def _atom(self, kind: Any, node: Node) -> Any:
+        """A fast path for dates, decimals and the like."""
+        if len(node) > 4 or node[1] != CALL or node[3][0] != LIST:
+            return self._build(*node[1:])
+        match arguments := node[3][1]:
+            case [only] if type(only) is not list:
+                made = kind(only)
+            case [bytes() as time, [tag, place]] if tag == REF:  # with a zone that has occurred
+                made = kind(time, self._refs[place])
+            case _ if list in map(type, arguments):
+                return self._call(kind, arguments)
+            case _:
+                made = kind(*arguments)
         self._refs += made, None
-        if way != CONVERTED:
-            fill_defaults(made, kind)
         return made
 
-    def _constructor(self, way: int, name: str) -> Any:
-        if way == CONVERTED:
-            return self._classes.types.converter_named(name).load
-        kind = self._classes.named(name)
-        if way != NEW and not self._classes.may_call(kind):
-            raise LookupError(f"{kind.__qualname__} is no class of values")
-        return kind
-
-    def _construct(
-        self, kind: Any, way: int, name: str, arguments: Any, names: Sequence[str] | None
-    ) -> Any:
-        if way != CONVERTED and is_row(kind):
-            given = arguments if way == NAMED else self._row(kind, names, arguments)
-            given = self._adapted(name, kind, given, keeps=False)
-            made = _tuple_of(kind, given) if issubclass(kind, tuple) else kind(**given)
-        elif way == NEW:
-            is_error = issubclass(kind, BaseException)
-            made = new_exception(kind, arguments) if is_error else kind.__new__(kind, *arguments)
-        else:
-            made = kind(**arguments) if way == NAMED else kind(*arguments)
-        if self._usage is not None:
-            used = (made.name or "",) if isinstance(made, enum.Enum) else names or ()
-            self._usage.names.add((name, *used))
+    def _call(self, kind: Any, arguments: list[Any]) -> Builder:
+        place = len(self._refs)
+        self._refs += _UNBUILT, None
+        made = self._refs[place] = kind(*(yield arguments))
         return made
+
+    def _model_path(self, kind: Any) -> Callable[[Node], Any]:
+        """Return a fast path for what `Encoder._model` has written of an unchanged class."""
+        names, refs, build, new = [*fields(kind)], self._refs, self._build, object.__new__
+        set_extra, set_private, set_assigned = (getattr(kind, at).__set__ for at in MODEL_STATE[:3])
+
+        def read(node: Node) -> Any:
+            if len(node) != 5 or node[4] is None or node[4][1] != MODEL_STATE:
+                return build(*node[1:])
+            _, _, (_, assigned), attributes = node[4][2]
+            is_flat = attributes[0] == MAP
+            if ([*attributes[1]] if is_flat else attributes[1]) != names:
+                return build(*node[1:])
+            made = new(kind)
+            set_extra(made, None)
+            set_private(made, None)
+            set_assigned(made, assigned := set(assigned))
+            refs.extend((made, None, None, assigned, own := made.__dict__))
+            if not is_flat:
+                return fill(made, own, attributes[2])
+            own.update(attributes[1])
+            return made
+
+        def fill(made: Any, own: dict[str, Any], row: list[Any]) -> Builder:
+            own.update(zip(names, (yield row)))  # noqa: B905 - a keyword takes a tenth of the time
+            return made
+
+        return read
 
     def _build(
         self,
-        kind: Any,
         way: int,
         name: str,
         arguments: Any,
@@ -242,82 +281,90 @@ class _Decoder:
         items: Any = None,
         pairs: Any = None,
     ) -> Builder:
-        place = len(self._refs)
+        place, has_names = len(self._refs), pairs == b""
+        reader = None if way == CONVERTED else self._reader(name, way, pairs)
         self._refs.append(_UNBUILT)
         if arguments[0] == LIST:  # nothing else refers to this list
             self._refs.append(None)
             arguments = yield arguments[1]
         else:
             (arguments,) = yield [arguments]
-        has_names = pairs == b""
-        names = self._names(items) if has_names and is_row(kind) else None
-        made = self._refs[place] = self._construct(kind, way, name, arguments, names)
-        if state is None and items is None and way != CONVERTED and is_atom(kind):
-            return made  # a fast path, as for a time with a zone
-        self._repair.on_constructed(made, arguments)
-        if way == CONVERTED:
+        if reader is None:
+            made = self._refs[place] = self._converted(name, arguments)
+            self._repair.on_constructed(made, arguments)
             return made
-        if state is not None:
-            (state,) = yield [state]
-            if has_names and names is None:  # only now: an instance within the state may have them
-                names = self._names(items)
-                if self._usage is not None:
-                    self._usage.names.add((name, *names))
-            if isinstance(made, BaseException) and not has_own_reduction(kind):
-                set_attributes(made, state)
-            elif isinstance(state, list | tuple) and lists_fields(kind):
-                given = self._adapted(name, kind, self._row(kind, names, state), keeps=False)
-                for field, value in given.items():
-                    object.__setattr__(made, field, value)
-            else:
-                _set_state(made, self._adapted_state(name, kind, state))
+        if way == CALL and pairs and type(pairs) is bytes:
+            made = self._refs[place] = reader.member(pairs.decode())
+            return made
+        kind, names = reader.kind, items if has_names else None
+        has_fields_in_arguments = arguments and (way == NAMED or has_names or is_row(kind))
+        if has_fields_in_arguments:
+            made = self._from_row(reader, reader.blank(), arguments, names)
+        else:
+            made = self._construct(reader, way, name, arguments)
+        if made is not None:
+            self._refs[place] = made
+            self._repair.on_constructed(made, arguments)
+        (state,) = [None] if state is None else (yield [state])
+        if has_fields_in_arguments:
+            if state is not None:  # a subclass of a named tuple may have attributes too
+                made.__dict__.update(state)
+        elif has_names or (lists_fields(kind) and _is_row_of_values(state)):
+            made = self._from_row(reader, made, state, names)
+        else:
+            made = reader.from_state(made, state)
+            if has_own_state(kind):
                 self._repair.require_kept(made, state)
-        if names is not None:
-            self._register_names(items, names)
+        self._refs[place] = made
+        if has_names:
+            self._register_names(items, self._names(items))
         elif items is not None:
             for item in (yield [items])[0]:
                 made.append(item)
             (pairs,) = yield [pairs]
             if pairs:
                 self._repair.fill(made, [key for key, _ in pairs], [value for _, value in pairs])
-        fill_defaults(made, kind)
         return made
 
-    def _adapted(
-        self, name: str, kind: Any, given: dict[str, Any], keeps: bool = True
-    ) -> dict[str, Any]:
-        """Return the deserialized fields `given`, migrated to the current definition of `kind`.
-
-        If `given` has fields that the class does not declare, the class's `__upgrade__` hook
-        converts them.  Fields that are still unknown after that are kept if `keeps` is true, and
-        otherwise raise LookupError.  When the value is only being checked for compatibility with
-        this member's code, unknown fields are recorded and raise nothing.
-        """
-        declared = fields(kind)
-        if given.keys() <= declared.keys():
-            return given
-        if (upgrade := getattr(kind, "__upgrade__", None)) is not None:
-            given = upgrade(dict(given))
-        if unknown := given.keys() - declared.keys():
+    def _reader(self, name: str, way: int, note: Any) -> RecordReader:
+        if (reader := self._readers.get(name)) is None:
+            kind = self._classes.named(name)
+            reader = self._readers[name] = RecordReader(name, kind, self._classes, self._usage)
             if self._usage is not None:
-                self._usage.unknown_fields.update((name, field) for field in unknown)
-            elif not keeps:
-                raise LookupError(
-                    f"{kind.__qualname__} has no field {min(unknown)!r}; if it was renamed or "
-                    f"removed, let {kind.__qualname__}.__upgrade__ say what becomes of it"
-                )
-            if not keeps:
-                return {field: value for field, value in given.items() if field not in unknown}
-        return given
+                self._usage.names.add((name,))
+        if way == NEW and note and type(note) is bytes:
+            reader.declare(_declared(note))
+            if is_model(reader.kind) and not reader.is_reordered:
+                self._fast_paths[name] = self._model_path(reader.kind)
+        return reader
 
-    def _row(self, kind: type, names: Sequence[str] | None, row: Sequence[Any]) -> dict[str, Any]:
-        """Return a dict from field names to the deserialized values in `row`.
+    def _converted(self, name: str, arguments: Any) -> Any:
+        if self._usage is not None:
+            self._usage.names.add((name,))
+        return self._classes.types.converter_named(name).load(*arguments)
 
-        If no `names` were stored, the values are matched to the fields of `kind` by position.
-        """
-        return (
-            fields_by_position(kind, row) if names is None else dict(zip(names, row, strict=True))
-        )
+    def _construct(self, reader: RecordReader, way: int, name: str, arguments: Any) -> Any:
+        kind = reader.kind
+        if way == NEW and issubclass(kind, BaseException):
+            return new_exception(kind, arguments)
+        if way == NEW or is_row(kind):
+            return kind.__new__(kind, *arguments) if arguments else reader.blank()
+        if not self._classes.may_call(kind):
+            raise LookupError(f"{kind.__qualname__} is no class of values")
+        made = kind(*arguments)
+        if is_atom(kind) and kind.__module__ in STANDARD_MODULES:
+            self._fast_paths[name] = partial(self._atom, kind)
+        elif self._usage is not None and isinstance(made, enum.Enum):
+            self._usage.names.add((name, made.name or ""))
+        return made
+
+    def _from_row(self, reader: RecordReader, made: Any, row: Any, names: Any) -> Any:
+        """Read the fields in `row`: a dict, or a list whose `names` early releases omitted."""
+        if names is None and not isinstance(row, dict):
+            return reader.from_attributes(made, fields_by_position(reader.kind, row))
+        stored = row if names is None else dict(zip(self._names(names), row, strict=True))
+        reader.declare(stored)
+        return reader.from_attributes(made, stored)
 
     def _names(self, encoded: list[Any]) -> Sequence[str]:
         """Return the field names that `Encoder._encode_names` has written."""
@@ -331,57 +378,15 @@ class _Decoder:
         if encoded[0] != REF:
             self._refs += [names] * NOTE_PLACES
 
-    def _adapted_state(self, name: str, kind: Any, state: Any) -> Any:
-        """Migrate an object's stored pickle `state` to the current fields of its class `kind`.
 
-        Return the migrated state.  This handles attrs and pydantic classes, and classes with slots.
-        """
-        if self._usage is not None:
-            self._usage.names.add((name, *_names_in(state)))
-        if not fields(kind):
-            return state
-        if isinstance(state, tuple):
-            attributes, slots = state
-            return attributes, slots and self._adapted(name, kind, slots, keeps=False)
-        if isinstance(own := state.get("__dict__"), dict):
-            return {**state, "__dict__": self._adapted(name, kind, own)}
-        return self._adapted(name, kind, state, keeps=False)
+def _declared(declaration: bytes) -> list[str]:
+    return declaration.decode().split(SEPARATOR)
 
 
-def _tuple_of(kind: Any, given: dict[str, Any]) -> Any:
-    """Build an instance of the `NamedTuple` class `kind` from the field values in `given`.
-
-    A field that is missing from `given` gets its default.
-    """
-    row = []
-    for name, default in fields(kind).items():
-        if name not in given and default is None:
-            raise LookupError(
-                f"{kind.__qualname__}.{name} has no default, and was not written down"
-            )
-        row.append(given[name] if name in given else default(None))  # type: ignore[misc]
-    return kind.__new__(kind, *row)
-
-
-def _names_in(state: Any) -> list[str]:
-    """Return the attribute names in an object's pickle `state`."""
-    if isinstance(state, tuple):
-        return [name for each in state for name in each or ()]
-    if isinstance(state, dict):
-        own = state.get("__dict__")
-        return [*(own if isinstance(own, dict) else state)]
-    return []
-
-
-def _set_state(made: Any, state: Any) -> None:
-    if hasattr(made, "__setstate__"):
-        made.__setstate__(state)
-        return
-    attributes, slots = state if isinstance(state, tuple) else (state, None)
-    if attributes:
-        made.__dict__.update(attributes)
-    for name, value in (slots or {}).items():
-        object.__setattr__(made, name, value)
+def _is_row_of_values(state: Any) -> bool:
+    """Return whether `state` lists fields, and is not the pair of `__dict__` and slots."""
+    is_pair = isinstance(state, tuple) and [*map(type, state)] in ([dict, dict], [NoneType, dict])
+    return isinstance(state, list | tuple) and not is_pair
 
 
 _READ: dict[int, Callable[[_Decoder, Node], Any]] = {

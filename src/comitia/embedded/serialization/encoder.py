@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import enum
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from functools import cache
 from inspect import getattr_static
+from ipaddress import IPv6Address, IPv6Network
 from itertools import chain, count, repeat
-from operator import attrgetter, ne
+from operator import attrgetter, itemgetter, ne
+from pathlib import PurePath
 from typing import Any, NamedTuple
+from uuid import UUID, SafeUUID
 
-from comitia.embedded.record_fields import fields
+from comitia.embedded.record_fields import declared_attributes, fields
 from comitia.embedded.serialization.errors import NeedsPieces, SerializationError, TooManyEntries
 from comitia.embedded.serialization.frozen_records import RecordInterner, is_frozen
 from comitia.embedded.serialization.layout import (
@@ -24,8 +30,10 @@ from comitia.embedded.serialization.layout import (
     MADE,
     MAP,
     MAX_LEVELS,
+    MODEL_STATE,
     NAMED,
     NESTED_LEVELS,
+    NEW,
     NOTE_PLACES,
     OBJECT,
     PIECE,
@@ -33,6 +41,7 @@ from comitia.embedded.serialization.layout import (
     PIECES,
     REF,
     SCALARS,
+    SEPARATOR,
     SET,
     SHAPE,
     TEXT,
@@ -41,18 +50,27 @@ from comitia.embedded.serialization.layout import (
     Field,
 )
 from comitia.embedded.serialization.reduction import (
-    complete_attributes,
+    declared,
     is_constant,
+    is_model,
+    is_record,
     is_row,
     is_simple,
     is_unordered,
     lists_fields,
     reduce,
+    written_attributes,
 )
 from comitia.embedded.serialization.repetitions import BYTES_PER_ENTRY, Repetitions, text_bytes
 
 BULK = 8
 """From this many instances of one class on, it pays to encode them together."""
+_CALLED = frozenset({date, datetime, time, timedelta, Decimal})
+"""Common types whose reduction is a call of the class."""
+_IPV6 = IPv6Address, IPv6Network
+
+Writer = Callable[["Encoder", Any, str], Any]
+"""A method that returns the node of an instance, and gets the name of its class too."""
 
 
 class Options(NamedTuple):
@@ -90,11 +108,13 @@ class Encoder:
         self.places: dict[int, int] = {}
         """The number of each value that has been written, by its id."""
         self._held: list[Any] = []  # keeps the objects alive, so that no id is used twice
-        self._shapes: dict[tuple[type, tuple[str, ...]], int] = {}
+        self._shapes: dict[tuple[str, tuple[str, ...]], int] = {}
         self._notes: dict[tuple[str, ...], int] = {}
         self._pending: list[tuple[Iterator[Any], list[Any], int]] = []
         self._level = 0
-        self._simple: dict[type, bool] = {}
+        self._writers: dict[type, tuple[Writer, str]] = {}
+        self._declares = classes.declares_fields and not classes.for_comparison
+        self._declared: set[type] = set()  # the classes whose declarations have been written
         self._scalars = SCALARS - {int, str} if options.careful else SCALARS
         self._as_is = self._scalars - {float} if options.for_signing else self._scalars
         # Without it, a list of frozen blocks that form a chain would take quadratic space.
@@ -154,25 +174,35 @@ class Encoder:
             return LIST, self._each(value)
         if kind is dict:
             return self._dict(value)
-        if self._is_simple(kind):
-            if self._by_value and fields(kind):
-                return self._object(kind, complete_attributes(value))
-            return self._object(kind, self._kept(value, value.__dict__))
         if kind is set:
             return SET, self._elements(value)
-        if isinstance(value, type):
-            return CLASS, self._classes.name(value)
-        return self._made(value)
+        write, name = self._writers.get(kind) or self._writer(kind)
+        return write(self, value, name)
 
-    def _is_simple(self, kind: Any) -> bool:
-        """Return whether instances are written by their attributes; also record the class."""
-        simple = self._simple.get(kind)
-        if simple is None:
-            is_converted = self._classes.types.converter_for(kind) is not None
-            simple = self._simple[kind] = is_simple(kind) and not is_converted
-            if self._found is not None:
-                self._found.add(kind)
-        return simple
+    def _writer(self, kind: Any) -> tuple[Writer, str]:
+        """Choose how to write the instances of `kind`, and record that class."""
+        classes, options = self._classes, self._options
+        may_hurry = classes.declares_fields and not (self._by_value or options.in_pieces)
+        write: Writer = Encoder._made
+        if issubclass(kind, type):
+            write = Encoder._class
+        elif classes.types.converter_for(kind) is not None:
+            pass
+        elif classes.for_comparison and issubclass(kind, (enum.Enum, UUID, PurePath, *_IPV6)):
+            write = Encoder._compared
+        elif is_simple(kind) or (classes.for_comparison and is_record(kind)):
+            write = Encoder._record
+        elif kind in _CALLED and not options.for_signing:
+            write = Encoder._call
+        elif may_hurry and kind is UUID:
+            write = Encoder._uuid
+        elif may_hurry and is_model(kind) and not self._without:
+            write = Encoder._model
+        if self._found is not None:
+            self._found.add(kind)
+        is_named = write not in (Encoder._made, Encoder._class)
+        self._writers[kind] = write, classes.name(kind) if is_named else ""
+        return self._writers[kind]
 
     def _count(self, entries: int, values: Iterable[Any] = ()) -> None:
         """Count `entries`, and the texts among `values`."""
@@ -211,7 +241,8 @@ class Encoder:
         kind: Any = type(values[0])
         if self._without or not is_simple(kind) or len(set(map(type, values))) > 1:
             return []
-        if not self._is_simple(kind) or not self._are_flat([*values[0].__dict__.values()]):
+        write, name = self._writers.get(kind) or self._writer(kind)
+        if write is not Encoder._record or not self._are_flat([*values[0].__dict__.values()]):
             return []
         if self._intern is not None and is_frozen(kind):
             values = [*map(self._intern, values)]
@@ -228,11 +259,17 @@ class Encoder:
             or not self._are_flat([*chain.from_iterable(rows)])
         ):
             return []
+        if self._classes.for_comparison:
+            order = tuple(written_attributes(values[0], self._classes, by_value=True))
+            if len(order) != len(names):  # one of them is a cached property
+                return []
+            if order != names:
+                names, rows = order, [*map(itemgetter(*order), attributes)]
         self.places.update(places)
         self._held += values
-        first = self._object(kind, attributes[0])
+        first = self._object(kind, name, dict(zip(names, rows[0], strict=True)))
         self._count(len(names) * (len(rows) - 1), chain.from_iterable(rows[1:]))
-        return [first, *zip(repeat(OBJECT), repeat(self._shapes[kind, names]), rows[1:])]
+        return [first, *zip(repeat(OBJECT), repeat(self._shapes[name, names]), rows[1:])]
 
     def _dict(self, value: dict[Any, Any]) -> Any:
         as_is = self._as_is
@@ -248,19 +285,83 @@ class Encoder:
         self._count(len(elements))
         return self._each(self._ordered(elements))
 
-    def _object(self, kind: type, attributes: dict[str, Any]) -> Any:
+    def _class(self, value: type, name: str) -> Any:
+        return CLASS, self._classes.name(value)
+
+    def _record(self, value: Any, name: str) -> Any:
+        own = written_attributes(value, self._classes, self._by_value)
+        return self._object(type(value), name, self._kept(value, own) if self._without else own)
+
+    def _compared(self, value: Any, name: str) -> Any:
+        """Write what identifies `value` in every version of its class, and of Python."""
+        if isinstance(value, enum.Enum):
+            parts = [_member_name(value) or value.value]
+        elif isinstance(value, _IPV6):
+            address: Any = getattr(value, "network_address", value)
+            parts = [address.packed, address.scope_id, str(value).partition("/")[2]]
+        else:
+            parts = [str(value)]
+        return MADE, CALL, name, self._each(parts)
+
+    def _object(self, kind: type, name: str, attributes: dict[str, Any]) -> Any:
         """Encode an instance of `kind` by its `attributes`.
 
         The class name and the attribute names are written only once.  Later instances with the same
         names refer to them by number.
         """
-        shape = kind, tuple(attributes)
-        if (number := self._shapes.get(shape)) is not None:
+        names: Any = tuple(attributes)
+        if (number := self._shapes.get((name, names))) is not None:
             return OBJECT, number, self._each([*attributes.values()])
-        self._shapes[shape] = len(self._shapes)
-        return SHAPE, self._classes.name(kind), shape[1], self._each([*attributes.values()])
+        self._shapes[name, names] = len(self._shapes)
+        if self._declares and (names or not fields(kind)):
+            is_regular = not fields(kind) or names == tuple(fields(kind))
+            names = dict.fromkeys(names) | (
+                {} if is_regular else {names[0]: self._declaration(kind)}
+            )
+        return SHAPE, name, names, self._each([*attributes.values()])
 
-    def _made(self, value: Any) -> Any:
+    def _declaration(self, kind: Any) -> bytes | None:
+        """Return the names of the fields of `kind`, or else of its slots."""
+        omitted = self._omitted(kind)
+        names = (
+            name for name in declared(kind) or declared_attributes(kind) if name not in omitted
+        )
+        return SEPARATOR.join(names).encode() or None
+
+    def _call(self, value: Any, name: str) -> Any:
+        self._held.append(None)
+        return MADE, CALL, name, (LIST, self._each(value.__reduce_ex__(4)[1], is_next=False))
+
+    def _uuid(self, value: UUID, name: str) -> Any:
+        """Write the text: MessagePack refuses the number, and the whole value would begin anew."""
+        if value.is_safe is not SafeUUID.unknown:
+            return self._made(value, name)
+        self._held.append(None)
+        return MADE, CALL, name, (LIST, (value.hex,))
+
+    def _model(self, value: Any, name: str) -> Any:
+        """A fast path: `_made` for a pydantic model that has only fields."""
+        own, assigned = value.__dict__, value.__pydantic_fields_set__
+        places, held = self.places, self._held
+        if (
+            type(value) not in self._declared
+            or value.__pydantic_extra__ is not None
+            or value.__pydantic_private__ is not None
+            or id(own) in places
+            or id(assigned) in places
+        ):
+            return self._made(value, name)
+        held += None, None, assigned, own  # after the arguments and the state
+        places[id(assigned)], places[id(own)] = len(held) - 2, len(held) - 1
+        self._count(2 * len(own))
+        attributes: Any = MAP, own
+        if not self._as_is.issuperset(map(type, own.values())):
+            attributes = DICT, [*own], []
+            self._pending.append((iter(own.values()), attributes[2], self._level + 2))
+        state = DICT, MODEL_STATE, (None, None, (SET, sorted(assigned)), attributes)
+        return MADE, NEW, name, (LIST, ()), state
+
+    def _made(self, value: Any, name: str) -> Any:
         """Encode how to construct `value`, its class, arguments, state, items and pairs."""
         kind: Any = type(value)
         way, name, arguments, state, items, pairs = reduce(value, self._classes)
@@ -276,7 +377,9 @@ class Encoder:
         elif state is not None and fields(kind):
             state = self._kept_state(value, state)
         parts: list[Any] = [arguments if isinstance(arguments, dict) else list(arguments)]
-        if state is not None or items or pairs or names:
+        if not (names or items or pairs) and (note := self._note(value, way)):
+            parts += state, None, note
+        elif state is not None or items or pairs or names:
             parts.append(state)
         elif way != NAMED and self._are_flat(parts[0]):  # a fast path, as for dates and decimals
             self._held.append(None)
@@ -289,6 +392,16 @@ class Encoder:
         children = self._before_names(parts, names, node) if names else iter(parts)
         self._pending.append((children, node, self._level))
         return node
+
+    def _note(self, value: Any, way: int) -> bytes | None:
+        """Return the name of an enum member, or the declaration for a class's first instance."""
+        kind = type(value)
+        if not self._declares or kind in self._declared:
+            return None
+        if isinstance(value, enum.Enum):
+            return _member_name(value).encode() if way == CALL else None
+        self._declared.add(kind)
+        return self._declaration(kind) if way == NEW else None
 
     def _must_sort(self, elements: Collection[Any]) -> bool:
         """The order of integers depends on the history of their set, but on no hash seed."""
@@ -324,22 +437,24 @@ class Encoder:
         self._held += [None] * NOTE_PLACES
         return [MADE, CALL, "collections:deque", [LIST, [[LIST, list(names)], 0]]]
 
+    def _omitted(self, kind: Any) -> Collection[str]:
+        """Return the fields of `kind` that the argument `without` of `Serializer.pack` names."""
+        name = self._classes.name(kind) if self._without else ""
+        return [field for owner, field in self._without if owner == name and field in fields(kind)]
+
     def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
         """Return the dict `given` of the fields of `value`, without the fields to be omitted.
 
-        The argument `without` of `Serializer.pack` names the fields to omit.  Raises
-        SerializationError if such a field does not have its default value.
+        Raises SerializationError if such a field does not have a constant default as its value.
         """
-        if not self._without:
-            return given
         kind: Any = type(value)
-        name, kept = self._classes.name(kind), {}
-        for field, each in given.items():
-            if (name, field) not in self._without:
-                kept[field] = each
-            elif (default := fields(kind).get(field)) is None or default(value) != each:
+        if not self._without or not (omitted := given.keys() & self._omitted(kind)):
+            return given
+        for field in sorted(omitted):
+            default = fields(kind)[field]
+            if default is None or not default.is_constant or default.make(value) != given[field]:
                 raise SerializationError(f"{kind.__qualname__}.{field}")
-        return kept
+        return {field: each for field, each in given.items() if field not in omitted}
 
     def _kept_state(self, value: Any, state: Any) -> Any:
         """Return the pickle `state` of `value`, without the fields that the caller wants omitted.
@@ -369,6 +484,13 @@ class EntryCounter(Encoder):
             raise
         except Exception:  # noqa: BLE001 - the caller has such an error already
             return None
+
+
+def _member_name(member: enum.Enum) -> str:
+    """Return the name by which its class finds `member`; "" for one that `_missing_` has made."""
+    name = member._name_ or ""
+    is_listed = isinstance(member, enum.Flag) or type(member).__members__.get(name) is member
+    return name if is_listed else ""
 
 
 def _scalar(value: Any) -> Any:

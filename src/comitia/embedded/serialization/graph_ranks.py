@@ -18,15 +18,15 @@ from collections import defaultdict, deque
 from collections.abc import Hashable, Iterable
 from typing import Any
 
-from comitia.embedded.record_fields import fields
 from comitia.embedded.serialization.frozen_records import RecordInterner
 from comitia.embedded.serialization.layout import SCALARS, Classes
 from comitia.embedded.serialization.reduction import (
-    complete_attributes,
     is_atom,
+    is_record,
     is_simple,
     is_unordered,
     reduce,
+    written_attributes,
 )
 
 LONG_TEXT = 256
@@ -106,8 +106,9 @@ class GraphRanks:
             return "dict", [*value, *value.values()], ()
         if kind is set or kind is frozenset:
             return kind.__name__, (), value
-        if is_simple(kind) and self._classes.types.converter_for(kind) is None:
-            own = complete_attributes(value) if fields(kind) else value.__dict__
+        is_compared = self._classes.for_comparison and is_record(kind)
+        if (is_compared or is_simple(kind)) and self._classes.types.converter_for(kind) is None:
+            own = written_attributes(value, self._classes, by_value=True)
             return self._classes.name(kind), [*own, *own.values()], ()
         _, name, arguments, state, items, pairs = reduce(value, self._classes)
         if is_unordered(kind):

@@ -6,10 +6,17 @@ text or a number is a *node*: a list that begins with its tag.  Mutable values a
 numbered in the order in which their nodes begin, and a second occurrence is written as `REF`.
 
 A value has one of two layouts.  In the *nested* layout, nodes contain each other.  All releases
-read it, and members compare and sign its bytes, so these must never change.  The releases without
-`PIECES` recursed, and could write neither very deep values nor cycles through sets.  Exactly such
-values get the layout in *pieces*: `[PIECES, nodes]`, where the first node is the value, and
-`[PIECE, n]` stands for the node n.  No piece is deep, so MessagePack can read it.
+read it, and PBFT's replicas sign its bytes, so these change only with a feature level.  The
+releases without `PIECES` recursed, and could write neither very deep values nor cycles through
+sets.  Exactly such values get the layout in *pieces*: `[PIECES, nodes]`, where the first node is
+the value, and `[PIECE, n]` stands for the node n.  No piece is deep, so MessagePack can read it.
+
+A *declaration* names the fields that a class had, since an instance may have more attributes or
+fewer.  It stands, like the name of an enum member, where the releases without it never look:
+
+    [SHAPE, class, {attribute: declaration, attribute: nil}, values]    they read only the keys
+    [MADE, NEW, class, arguments, state, nil, declaration]              in the first instance
+    [MADE, CALL, enum, [LIST, [value]], nil, nil, name]
 """
 
 from __future__ import annotations
@@ -28,6 +35,10 @@ SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 """Types that are written unchanged."""
 NOTE_PLACES = 3
 """The number of reference slots that field names take: a deque, its arguments and the names."""
+SEPARATOR = "\0"
+"""Joins the names in a declaration."""
+MODEL_STATE = ["__pydantic_extra__", "__pydantic_private__", "__pydantic_fields_set__", "__dict__"]
+"""The keys of a pydantic model's state, in the order that the fast paths write and expect."""
 
 NESTED_LEVELS = 500
 """The nested layout has at most this depth; a recursive encoder took two frames for each level."""
@@ -58,7 +69,12 @@ class Classes(Protocol):
     bounded: bool
     for_signing: bool
     sorts_all_sets: bool
+    declares_fields: bool
+    for_comparison: bool
+    keeps_new_fields: bool
 
+    @property
+    def root(self) -> type: ...
     def name(self, kind: type) -> str: ...
     def named(self, name: str) -> type: ...
     def may_call(self, kind: Any) -> bool: ...

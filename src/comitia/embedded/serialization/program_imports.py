@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import cached_property
 from importlib.machinery import PathFinder
 from pathlib import Path
+from typing import Any
 
 from comitia.embedded.serialization.value_types import VALUE_MODULES
 
@@ -33,11 +34,19 @@ class ProgramImports:
         package = module.partition(".")[0]
         if module.endswith("__main__"):
             return False
-        if module in VALUE_MODULES or package == self._package:
+        return module in VALUE_MODULES or self._is_own(package) or package in self._imported
+
+    def scopes(self) -> list[dict[str, Any]]:
+        """Return copies of the globals of the program's own modules that are loaded."""
+        loaded = dict(sys.modules)
+        own = set(filter(self._is_own, {name.partition(".")[0] for name in loaded}))
+        modules = (module for name, module in loaded.items() if name.partition(".")[0] in own)
+        return [dict(getattr(module, "__dict__", {})) for module in modules]
+
+    def _is_own(self, package: str) -> bool:
+        if package == self._package:
             return True
-        if self._directory and PathFinder.find_spec(package, [str(self._directory)]):
-            return True
-        return package in self._imported
+        return bool(self._directory and PathFinder.find_spec(package, [str(self._directory)]))
 
     @cached_property
     def _directory(self) -> Path | None:

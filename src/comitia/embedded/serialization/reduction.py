@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Mapping
 from functools import cache
 from typing import Any
 
 import msgspec
 
-from comitia.embedded.record_fields import fields
+from comitia.embedded.record_fields import Default, attributes_of, fields, private_attributes
 from comitia.embedded.serialization.errors import SerializationError
 from comitia.embedded.serialization.exceptions import exception_parts, has_own_reduction
 from comitia.embedded.serialization.layout import CALL, CONVERTED, NAMED, NEW, Classes
@@ -16,6 +17,9 @@ from comitia.embedded.serialization.value_types import STANDARD_MODULES
 
 Reduction = tuple[int, str, Any, Any, Any, Any]
 """How to build an instance, the name of its class, its arguments, state, items and pairs."""
+_WAYS_TO_COPY = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")
+_ALIAS = "__orig_class__"
+"""The attribute in which `typing` notes that `Box[int]` has made an instance.  It is not stored."""
 
 
 def reduce(value: Any, classes: Classes) -> Reduction:
@@ -23,7 +27,8 @@ def reduce(value: Any, classes: Classes) -> Reduction:
     kind: Any = type(value)
     try:
         if (converter := classes.types.converter_for(kind)) is not None:
-            return CONVERTED, converter.name, [converter.save(value)], None, None, None
+            name = "" if classes.for_comparison else converter.name
+            return CONVERTED, name, [converter.save(value)], None, None, None
         reduced = value.__reduce_ex__(4)
         if isinstance(value, BaseException) and not classes.for_signing:
             return _of_exception(value, reduced, classes)
@@ -49,6 +54,8 @@ def reduce(value: Any, classes: Classes) -> Reduction:
         function, arguments = kind, arguments[:1]
     if not isinstance(function, type) or (way != NEW and not classes.may_call(function)):
         raise SerializationError(f"{_unserializable(kind)}, unless VALUE_TYPES declares it")
+    if isinstance(state, dict) and _ALIAS in state and classes.declares_fields:
+        state = {name: each for name, each in state.items() if name != _ALIAS}
     return way, classes.name(function), arguments, state, items, pairs
 
 
@@ -62,6 +69,8 @@ def _of_exception(error: BaseException, reduced: Any, classes: Classes) -> Reduc
     way = CALL if has_own_reduction(kind) and function is kind and classes.may_call(kind) else NEW
     if not has_own_reduction(kind) or (way == NEW and state is None):
         arguments, state = exception_parts(error)
+        if classes.for_comparison:  # versions of Python differ in the rest
+            state = written_attributes(error, classes, by_value=True)
     return way, classes.name(kind), arguments, state or None, None, None
 
 
@@ -94,13 +103,55 @@ def lists_fields(kind: Any) -> bool:
 
 
 @cache
+def is_model(kind: Any) -> bool:
+    """Return whether `kind` is a model of pydantic 2 that leaves copying to `BaseModel`."""
+    base = next((each for each in kind.__mro__ if each.__module__ == "pydantic.main"), None)
+    ways = (*_WAYS_TO_COPY, "__setstate__")
+    return hasattr(base, "__pydantic_private__") and all(
+        getattr(kind, way) is getattr(base, way) for way in ways
+    )
+
+
+@cache
+def has_own_state(kind: Any) -> bool:
+    """Return whether `kind` has a `__getstate__` or `__setstate__` of its own."""
+    methods = kind.__getstate__, getattr(kind, "__setstate__", object.__getstate__)
+    return not is_model(kind) and not all(
+        each is object.__getstate__
+        or getattr(each, "__name__", "").startswith(("_dataclass_", "slots_"))
+        for each in methods
+    )
+
+
+@cache
+def is_record(kind: Any) -> bool:
+    """Return whether an instance of `kind` consists of its attributes, wherever it keeps them."""
+    if is_row(kind) or is_model(kind):
+        return True
+    ways = (way for way in _WAYS_TO_COPY if way != "__getstate__")
+    is_plain = all(getattr(kind, way) is getattr(object, way) for way in ways)
+    return is_plain and not has_own_state(kind) and (bool(fields(kind)) or is_simple(kind))
+
+
+def storage_of(kind: Any) -> tuple[bool, ...]:
+    """Return a value that is equal for two classes of records if their nodes have one form."""
+    tests = is_simple, is_row, lists_fields, is_model, has_own_state
+    return issubclass(kind, tuple), hasattr(kind, "__attrs_attrs__"), *(t(kind) for t in tests)
+
+
+@cache
+def declared(kind: Any) -> Mapping[str, Default | None]:
+    """Return the fields of `kind`; those of a pydantic model include its private attributes."""
+    return {**fields(kind), **private_attributes(kind)} if is_model(kind) else fields(kind)
+
+
+@cache
 def is_simple(kind: Any) -> bool:
     """Return whether an instance of `kind` can be rebuilt from its `__dict__` alone."""
-    ways = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")
     others = ("__setstate__", "__getnewargs__", "__getnewargs_ex__")
     if (
         any("__slots__" in vars(base) for base in kind.__mro__)
-        or any(getattr(kind, way, None) is not getattr(object, way, None) for way in ways)
+        or any(getattr(kind, way, None) is not getattr(object, way, None) for way in _WAYS_TO_COPY)
         or any(hasattr(kind, way) for way in others)
     ):
         return False
@@ -112,14 +163,26 @@ def is_simple(kind: Any) -> bool:
     return hasattr(one, "__dict__")
 
 
-def complete_attributes(value: Any) -> dict[str, Any]:
-    """Return the attributes of `value` by name: its declared fields, then the rest of `__dict__`.
+def written_attributes(value: Any, classes: Classes, by_value: bool) -> dict[str, Any]:
+    """Return the attributes to write for an instance that `is_simple`, or for a compared record.
 
-    A declared field is included even if its value is only a default on the class.
+    With `by_value` the fields come first, also one whose value is only a default on the class.
     """
     kind: Any = type(value)
-    declared = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
-    return {**declared, **value.__dict__}
+    own: dict[str, Any]
+    if classes.for_comparison:
+        own = attributes_of(value)
+        if is_model(kind):
+            own |= (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
+        own = {name: own[name] for name in sorted(own)}
+    elif by_value and fields(kind):
+        own = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
+        own |= value.__dict__
+    else:
+        own = value.__dict__
+    if _ALIAS in own and classes.declares_fields:
+        return {name: each for name, each in own.items() if name != _ALIAS}
+    return own
 
 
 @cache

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from comitia._deprecated.stored_names import CURRENT_NAMES, STORED_NAMES
-from comitia.embedded.record_fields import attributes_of
+from comitia.embedded.record_fields import attributes_of, fields
 from comitia.embedded.serialization.decoder import decode
 from comitia.embedded.serialization.encoder import Encoder, Options
 from comitia.embedded.serialization.errors import (
@@ -23,6 +23,7 @@ from comitia.embedded.serialization.errors import (
     SerializationError,
     TooManyEntries,
 )
+from comitia.embedded.serialization.generic_models import parametrized
 from comitia.embedded.serialization.layout import (
     ARGUMENT_LEVELS,
     NESTED_LEVELS,
@@ -32,6 +33,8 @@ from comitia.embedded.serialization.layout import (
     SchemaUsage,
 )
 from comitia.embedded.serialization.program_imports import ProgramImports
+from comitia.embedded.serialization.records import KEEP_NAME, is_read_by_name
+from comitia.embedded.serialization.reduction import declared, is_constant, is_record
 from comitia.embedded.serialization.set_order import SetOrder
 from comitia.embedded.serialization.stack_room import with_more_frames
 from comitia.embedded.serialization.value_types import ValueTypes
@@ -57,6 +60,12 @@ class Serializer:
     """Whether to sort integers in a subclass of `set` too, unlike released versions."""
     bounded = False
     """Whether to refuse a value that repeats too much: see `repetitions.py`."""
+    declares_fields = True
+    """Whether to write and to heed declarations, unlike released versions: see `records.py`."""
+    for_comparison = False
+    """Whether to write records and enum members by their names alone, never to be read."""
+    keeps_new_fields = False
+    """Whether a record that has only gained fields keeps them as attributes, if it has room."""
 
     def __init__(self, root: type) -> None:
         """Create a serializer for the state, arguments and results of the replicated class `root`.
@@ -64,7 +73,7 @@ class Serializer:
         The serialized data contains neither the name of `root` nor the name of its module.  So the
         class can be renamed, and one process may know the module as `__main__`.
         """
-        self._root, self._home = root, root.__module__
+        self.root, self._home = root, root.__module__
         self._inner: dict[str, type] = {}  # exceptions defined in functions, as in tests
         self.types = ValueTypes(root)
         self._imports = ProgramImports(self._home)
@@ -91,7 +100,7 @@ class Serializer:
         if not self.for_signing and (data := _pack_flat(value)):
             return data
         signs = self.for_signing
-        by_value = by_value or signs
+        by_value = by_value or signs or self.for_comparison
         options = Options(
             entries, without, by_value, classes, levels, for_signing=signs, bounded=self.bounded
         )
@@ -127,7 +136,8 @@ class Serializer:
 
     def _sort_key(self, entries: float, order: SetOrder, element: Any) -> bytes:
         signs = self.for_signing
-        options = Options(entries, by_value=signs, for_signing=signs, bounded=self.bounded)
+        by_value = signs or self.for_comparison
+        options = Options(entries, by_value=by_value, for_signing=signs, bounded=self.bounded)
         return self._pack_with(order, element, options)
 
     def pack_checked(self, instance: Any, entries: float = math.inf) -> bytes:
@@ -197,7 +207,7 @@ class Serializer:
 
     def name(self, kind: type) -> str:
         """Return the name under which the class `kind` is stored.  Raises SerializationError."""
-        if kind is self._root:
+        if kind is self.root:
             return ":"
         module, name = kind.__module__, kind.__qualname__
         if "<locals>" in name:
@@ -213,22 +223,37 @@ class Serializer:
     def named(self, name: str) -> type:
         """Return the class that is stored under `name`.  Raises LookupError."""
         if name == ":":
-            return self._root
+            return self.root
         module, _, path = CURRENT_NAMES.get(name, name).partition(":")
-        module = module or self._home
         if path in self._inner:
             return self._inner[path]
-        if module not in sys.modules and not (name in CURRENT_NAMES or self._may_import(module)):
+        if "[" in path:
+            origin = self.named(f"{module}:{path.partition('[')[0]}")
+            return parametrized(origin, path, self._home)
+        module = (module or self._home).replace("pathlib._local", "pathlib")  # of Python 3.13
+        try:
+            return self._found(module, path, name in CURRENT_NAMES)
+        except LookupError:
+            # Code from before or after a move may still have the record in its home module.
+            moved: type = getattr(sys.modules.get(self._home), path, object)
+            if is_read_by_name(moved):
+                return moved
+            raise
+
+    def _found(self, module: str, path: str, is_own: bool) -> type:
+        if module not in sys.modules and not (is_own or self._may_import(module)):
             raise LookupError(
                 f"{module}.{path} is not there any more, or not imported: import {module} in the "
-                f"module of {self._root.__qualname__}"
+                f"module of {self.root.__qualname__}; {KEEP_NAME}"
             )
         try:
             found: Any = sys.modules.get(module) or importlib.import_module(module)
             for part in path.split("."):
                 found = getattr(found, part)
         except (ImportError, AttributeError) as error:
-            raise LookupError(f"{module}.{path} is not there any more: {error}") from error
+            raise LookupError(
+                f"{module}.{path} is not there any more: {error}; {KEEP_NAME}"
+            ) from error
         if not isinstance(found, type):
             raise LookupError(f"{module}.{path} is no class")
         return found
@@ -248,11 +273,38 @@ class Serializer:
         )
 
 
+class CallerSerializer(Serializer):
+    """That of a caller, whose code may be older than the member's."""
+
+    keeps_new_fields = True
+
+
+class ContentSerializer(Serializer):
+    """Writes equal data alike, whatever the program calls its classes, and whatever the Python."""
+
+    for_comparison = True
+
+    def name(self, kind: type) -> str:
+        is_standard = kind.__module__.partition(".")[0] in sys.stdlib_module_names
+        return kind.__qualname__ if is_standard and kind.__module__ != self._home else ""
+
+    def schemas(self, kinds: Collection[type]) -> list[tuple[str, str]]:
+        """Describe what must be equal in the code of two members before they compare `kinds`.
+
+        A class is listed under each name that the program has for it, so also under a former one.
+        """
+        own = {id(kind): kind for kind in kinds if not self.name(kind)}
+        names = {(kind.__qualname__, key) for key, kind in own.items()}
+        for scope in self._imports.scopes():
+            names |= {(name, id(value)) for name, value in scope.items() if id(value) in own}
+        return sorted({(name, _schema(own[key])) for name, key in names})
+
+
 class ReleasedReader(Serializer):
     """Reads the logs and snapshots of earlier releases, which imported the module of any class."""
 
     def __init__(self, current: Serializer) -> None:
-        super().__init__(current._root)
+        super().__init__(current.root)
         self._inner, self._imports = current._inner, current._imports
         self.foreign_modules: set[str] = set()
         """The modules that it has needed, and that `Serializer` would not have imported."""
@@ -261,6 +313,13 @@ class ReleasedReader(Serializer):
         if not super()._may_import(module):
             self.foreign_modules.add(module)
         return True
+
+
+def _schema(kind: Any) -> str:
+    if issubclass(kind, enum.Enum):
+        return " ".join(member.name for member in kind.__members__.values())
+    converts = not fields(kind) and hasattr(kind, "__upgrade__")
+    return f"{sorted(declared(kind))} {is_record(kind)} {is_constant(kind)} {converts}"
 
 
 def _may_be_of_a_signal(error: Exception) -> bool:

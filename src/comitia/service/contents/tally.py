@@ -31,12 +31,12 @@ def tally(
     digests = {id: votes[id].services | votes[id].doubted for id in members if id in votes}
     cast = {id: each[service] for id, each in digests.items() if service in each}
     # A damaged member that contradicts all others is merely damaged, and begins no dispute.
-    alone = {id for id in cast if len(cast) > 1 and [*cast.values()].count(cast[id]) == 1}
+    seen = {id: (each.format, _data(each)) for id, each in cast.items()}
+    alone = {id for id in seen if len(seen) > 1 and [*seen.values()].count(seen[id]) == 1}
     dissenting = {id for id in alone if service in votes[id].doubted}
     by_member = _comparable(own_id, {id: d for id, d in cast.items() if id not in dissenting})
-    groups = [
-        [id for id in by_member if by_member[id] == digests] for digests in by_member.values()
-    ]
+    data = {id: _data(digests) for id, digests in by_member.items()}
+    groups = [[id for id in data if data[id] == parts] for parts in data.values()]
     # This member's group, or the first one if it has abstained.
     agreeing = next((group for group in groups if own_id in group), groups[0] if groups else [])
     verdict: Verdict
@@ -90,9 +90,14 @@ def _same_format(one: Digests, other: Digests) -> bool:
     return one.format == other.format and all(one.parts[n] == other.parts[n] for n in schemas)
 
 
+def _data(digests: Digests) -> dict[str, bytes]:
+    """Return the parts that describe data.  A renamed class has another schema and equal data."""
+    return {name: each for name, each in digests.parts.items() if not name.startswith(SCHEMA)}
+
+
 def differing_parts(digests: Sequence[Digests]) -> tuple[str, ...]:
     """Return the first few names of the parts that are not the same in all `digests`."""
-    others = [each for each in digests[1:] if each != digests[0]]
-    names = {name for each in others for name, _ in each.parts.items() ^ digests[0].parts.items()}
+    data = [*map(_data, digests)]
+    names = {name for each in data[1:] for name, _ in each.items() ^ data[0].items()}
     # `USERS` comes first, so that it is never cut off: its damage concerns all services.
     return tuple(sorted(names, key=lambda name: (name != USERS, name))[:NAMED_PARTS])
