@@ -5,7 +5,11 @@ import asyncio
 import pytest
 from test_leases_and_time import MEMBERS, play
 
-from comitia.bft.level_certificate import decode_certificate, encode_certificate
+from comitia.bft.level_certificate import (
+    FIRST_CERTIFIED_LEVEL,
+    decode_certificate,
+    encode_certificate,
+)
 from comitia.bft.replica_redis import NOT_SIMPLE, SimpleRedis
 from comitia.machines.cluster_state import LEVEL, UnsupportedLevel
 from comitia.machines.exactly_once import SessionTable
@@ -35,7 +39,7 @@ def test_conditional_writes_work_once_all_replicas_have_signed():
 def test_an_older_replica_holds_the_level_back_whatever_the_primary_proposes(forgery):
     async def scenario(cluster):
         older = cluster.replicas[4].service
-        older.machine.primary.supported_level = LEVEL - 1
+        older.machine.primary.supported_level = FIRST_CERTIFIED_LEVEL - 1
 
         def signature(id, level):
             replica = cluster.replicas[id]
@@ -67,14 +71,28 @@ def test_an_older_replica_holds_the_level_back_whatever_the_primary_proposes(for
 def test_the_signature_of_a_replica_that_was_downgraded_again_does_not_count():
     async def scenario(cluster):
         first, last = (cluster.replicas[id].service.machine.primary for id in (3, 4))
-        last.supported_level = LEVEL - 1
+        last.supported_level = FIRST_CERTIFIED_LEVEL - 1
         await asyncio.sleep(0.5)
-        first.supported_level = LEVEL - 1
+        first.supported_level = FIRST_CERTIFIED_LEVEL - 1
         await asyncio.sleep(3)
         last.supported_level = LEVEL
         await asyncio.sleep(5)
         assert levels(cluster) == {1}
         first.supported_level = LEVEL
+        await asyncio.sleep(3)
+        assert levels(cluster) == {LEVEL}
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(("held", "reached"), [(4, 1), (5, 5)])
+def test_the_setting_of_one_replica_holds_the_level_until_it_is_gone(held, reached):
+    async def scenario(cluster):
+        settings = cluster.replicas[2].service.settings
+        settings.feature_level = held
+        await asyncio.sleep(5)
+        assert levels(cluster) == {reached}
+        settings.feature_level = 0
         await asyncio.sleep(3)
         assert levels(cluster) == {LEVEL}
 

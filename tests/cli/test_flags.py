@@ -23,6 +23,7 @@ MEANINGS = {
     "--dry-run": ("change nothing", "mysql restore"),
     "--faults": ("the faults to inject", "sim torture"),
     "--folder": ("the directory from which a run resumes", "check history sim"),
+    "--feature-level": ("the level at which an upgrade is held", "mysql serve"),
     "--http": ("the HTTP address of the node concerned", "members mysql serve"),
     "--id": ("the ID of the node that starts", "mysql serve"),
     "--initial-cluster-state": ("whether empty disks bootstrap a cluster", "mysql serve"),

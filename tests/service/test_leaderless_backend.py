@@ -37,9 +37,10 @@ class Registry:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, id: int = 1) -> None:
         monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
         monkeypatch.setattr(PeriodicTimer, "start", lambda self: None)
+        self.id = id
         self.node: Any = PROTOCOL.make(id, (1, 2, 3))
         self.now, self.applied, self.knows_cluster_time = 1_000_000, 0, True
-        self.peers = SimpleNamespace(common_level=LEVEL)
+        self.peers = SimpleNamespace(common_level=LEVEL, feature_levels={})
         self.asked: deque[Change] = deque()
         self.values: dict[bytes, bytes] = {}
         self.behind: Failure | None = None
@@ -233,6 +234,14 @@ def test_containers_are_stored_once_all_members_know_them(host: Registry) -> Non
     host.node.registers = host.node.registers.set(b"h", Register(state=State(host.values[b"h"])))
     registers.expired(host.node, 0, 1)
     assert registers.level == 1
+
+
+def test_a_held_level_is_named_when_a_register_cannot_store_a_value(host: Registry) -> None:
+    host.service.settings.feature_level = host.peers.common_level = 4
+    told = host.call("HSET h f 1", "HEXPIRE h 9 FIELDS 1 f")
+    host.turn()
+    assert told[0] == 1 and "feature_level of n1 holds the cluster at 4" in told[1].text
+    assert (host.service.offered_level, host.service.level) == (4, 4)
 
 
 def test_conditional_writes_need_no_word_of_the_other_members(host: Registry) -> None:

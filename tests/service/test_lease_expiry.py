@@ -151,7 +151,7 @@ def test_a_long_lease_ends_seconds_late_except_while_older_members_count_on_an_e
 def service(**more: object) -> SimpleNamespace:
     """Return as much of a leader's service as `LeaseExpiry` looks at."""
     member = SimpleNamespace(
-        proposes_expiry=True, takes_writes=True, disturbances=0, level=1, supported_level=1, **more
+        proposes_expiry=True, takes_writes=True, disturbances=0, level=1, offered_level=1, **more
     )
     member.expire_lease = partial(ReplicatedService.expire_lease, member)
     return member

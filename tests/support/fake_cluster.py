@@ -11,6 +11,7 @@ from comitia.machines.exactly_once import decode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import StateMachine
+from comitia.node.feature_levels import MemberLevels
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
@@ -46,6 +47,10 @@ class FakePeers:
     @property
     def common_level(self) -> int:
         return min(self.cluster.knows.values())
+
+    @property
+    def feature_levels(self) -> dict[NodeId, MemberLevels]:
+        return {id: MemberLevels(supported=level) for id, level in self.cluster.knows.items()}
 
     def reports_below(self, level: int) -> bool:
         return self.common_level < level

@@ -218,6 +218,9 @@ class Gateway:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
         done(replies)
 
+    def why_held(self, level: int) -> None:
+        """Return None, because the gateway refuses nothing for its feature level."""
+
     def facts(self) -> Mapping[str, str | int]:
         """Return the gateway's main statistics, for INFO."""
         return {

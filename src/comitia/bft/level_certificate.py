@@ -3,7 +3,8 @@
 Elsewhere any member may record a higher level, on the word of the others.  A Byzantine replica
 could use that to leave an older, correct replica behind.  So each replica signs that it supports
 the level and sends the signature to the others, and a request for the level must contain the
-signatures of all replicas.
+signatures of all replicas.  It signs every level that it offers, so that the cluster reaches the
+highest one that all offer.
 
 The request is an ordinary batch with the command LEVEL.  So a version that knows no certificates
 stops at it when it replays the log, and does not go on to execute later commands differently.
@@ -20,8 +21,7 @@ from collections.abc import Mapping
 import msgspec
 
 from comitia.kernel import NodeId, Propose, Record
-from comitia.machines.state_machine import StateMachine
-from comitia.node.application_interface import HostAPI
+from comitia.node.application_interface import Application, HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.state import CERTIFIED_PREFIX, VOTE_PREFIX
@@ -29,6 +29,8 @@ from comitia.protocols.pbft.state import CERTIFIED_PREFIX, VOTE_PREFIX
 _ORIGIN = int.from_bytes(CERTIFIED_PREFIX[2:])
 """The sender of the batch that raises the level, which is no member and no client."""
 _STATEMENT_PREFIX = VOTE_PREFIX + b"\xc1level"
+FIRST_CERTIFIED_LEVEL = 5
+"""Versions below this level know no certificates, and their replicas stay at level 1."""
 ANNOUNCE_MS = 200
 """The time between two announcements of a signature, while the level is not recorded."""
 SIGNATURE_LIFE_MS = 2000
@@ -66,18 +68,24 @@ def decode_certificate(operation: bytes) -> LevelCertificate | None:
 
 
 class LevelCertifier:
-    """Collects the signatures for the level of one replica's version, and checks certificates."""
+    """Collects the signatures for the levels that one replica offers, and checks certificates."""
 
-    def __init__(self, host: HostAPI, node: PbftReplica, machine: StateMachine) -> None:
-        self._host, self._node, self._machine = host, node, machine
-        # The latest signature of each member, not yet verified, and when it came.
-        self._received: dict[NodeId, tuple[bytes, int]] = {}
+    def __init__(self, host: HostAPI, node: PbftReplica, service: Application) -> None:
+        self._host, self._node, self._service = host, node, service
+        # The latest signature of each member for each level, not yet verified, and when it came.
+        self._received: dict[tuple[int, NodeId], tuple[bytes, int]] = {}
         self._announce_ms = 0
         self._request_ms: int | None = None
 
     def _statement(self, level: int) -> bytes:
         options = self._node.options
         return _STATEMENT_PREFIX + msgspec.msgpack.encode((options.cluster, options.epoch, level))
+
+    @property
+    def _open_levels(self) -> range:
+        """The levels that this replica offers and the log lacks, the highest first."""
+        service = self._service
+        return range(service.offered_level, max(service.level, FIRST_CERTIFIED_LEVEL - 1), -1)
 
     def is_valid(self, certificate: LevelCertificate) -> bool:
         """Return whether all current replicas have signed the level of `certificate`."""
@@ -89,37 +97,50 @@ class LevelCertifier:
     def on_announcement(self, src: NodeId, payload: bytes) -> None:
         """Keep the signature that the replica `src` has sent."""
         match decode_certificate(payload):
-            case LevelCertificate(level=self._machine.supported_level, signatures=[(_, signature)]):
-                if src in self._node.members:
-                    self._received[src] = signature, elapsed_ms()
+            case LevelCertificate(level=level, signatures=[(_, signature)]):
+                if src in self._node.members and level in self._open_levels:
+                    self._received[level, src] = signature, elapsed_ms()
                     self._host.wake()
 
     def proposals(self) -> list[Propose]:
-        """Announce this replica's signature, and return the request for the level if it is due."""
-        node, level, now_ms = self._node, self._machine.supported_level, elapsed_ms()
-        if self._machine.level >= level or node.id not in node.members:
+        """Announce this replica's signatures, and return the request for a level if it is due."""
+        node, service = self._node, self._service
+        if service.level >= service.supported_level or node.id not in node.members:
             return []
+        levels, now_ms = self._open_levels, elapsed_ms()
         if now_ms >= self._announce_ms:
             self._announce_ms = now_ms + ANNOUNCE_MS
-            own = node.keys.sign(self._statement(level))
-            self._received[node.id] = own, now_ms
-            for id in node.members:
-                if id != node.id:
-                    self._host.send_application(id, encode_certificate(level, {node.id: own}))
-        signatures = {
-            id: signature
-            for id, (signature, received_ms) in self._received.items()
-            if id in node.members and now_ms - received_ms < SIGNATURE_LIFE_MS
-        }
-        if node.leader is None or len(signatures) < len(node.members):
+            for level in levels:
+                self._announce(level, now_ms)
+        complete = list(filter(None, (self._certificate(level, now_ms) for level in levels)))
+        if node.leader is None or not complete:
             return []
         if self._request_ms is None:
             self._request_ms = now_ms + (0 if node.is_primary else BACKUP_DELAY_MS)
         if now_ms < self._request_ms or self._has_request_in_flight():
             return []
         self._request_ms = now_ms + BACKUP_DELAY_MS
-        is_valid = self.is_valid(LevelCertificate(level, tuple(sorted(signatures.items()))))
-        return [Propose(encode_certificate(level, signatures))] if is_valid else []
+        if (valid := next(filter(self.is_valid, complete), None)) is None:
+            return []
+        return [Propose(encode_certificate(valid.level, dict(valid.signatures)))]
+
+    def _announce(self, level: int, now_ms: int) -> None:
+        node = self._node
+        own = node.keys.sign(self._statement(level))
+        self._received[level, node.id] = own, now_ms
+        for id in node.members:
+            if id != node.id:
+                self._host.send_application(id, encode_certificate(level, {node.id: own}))
+
+    def _certificate(self, level: int, now_ms: int) -> LevelCertificate | None:
+        """Return the unverified signatures for `level`, if every replica has a recent one."""
+        signatures = []
+        for id in sorted(self._node.members):
+            received = self._received.get((level, id))
+            if received is None or now_ms - received[1] >= SIGNATURE_LIFE_MS:
+                return None
+            signatures.append((id, received[0]))
+        return LevelCertificate(level, tuple(signatures))
 
     def _has_request_in_flight(self) -> bool:
         return any(

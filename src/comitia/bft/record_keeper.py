@@ -56,7 +56,8 @@ class RecordKeeper(Agreement):
         if not wanted.withdraws:
             if record is None and self._machine.level < RECORD_LEVEL:
                 raise ValueError(
-                    f"a record needs feature level {RECORD_LEVEL}: upgrade and start all replicas"
+                    f"a record needs feature level {RECORD_LEVEL}: upgrade and start all replicas, "
+                    "without a lower feature_level in their settings"
                 )
             if change.code and (objection := self._runner.objection_to_code(change.code)):
                 raise ValueError(f"the code {change.code} is not approved: {objection}")

@@ -221,7 +221,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             self.agreement = self._keeper = RecordKeeper(host, node, self.machine, self)
         if isinstance(node, PbftReplica) and node.permits is is_authorized:
             self._voter = ReplicaVoter(host, node, self.machine)
-            self._certifier = LevelCertifier(host, node, self.machine)
+            self._certifier = LevelCertifier(host, node, self)
             node.permits = partial(is_authorized, voter=self._voter, certifier=self._certifier)
 
     def apply(self, slot: Slot, value: bytes) -> None:

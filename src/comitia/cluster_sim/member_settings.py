@@ -8,6 +8,7 @@ from typing import Any
 from comitia.cluster_sim.thresholds import Table, Threshold, draw
 from comitia.kernel import Protocol
 from comitia.kernel.uniformity import Free
+from comitia.machines.cluster_state import LEVEL
 from comitia.system.rocksdb.disk import is_installed
 
 OPTION = "options."
@@ -35,6 +36,7 @@ PER_MEMBER: Table = {
     **_options("trailing_entries trailing_txns trailing_ops trailing_slots", 0, 2, 8),
 }
 UNIFORM: Table = {
+    "feature_level": (LEVEL - 1,),  # a member that joined a higher level would not start
     "sql_functions": ("comitia.torture.sql.programs:add_functions",),
     "store": ("disk", "disk", "memory") if is_installed() else ("memory",),
 }

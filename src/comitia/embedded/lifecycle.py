@@ -34,6 +34,7 @@ def open(
     tls: str | os.PathLike[str] | None = None,
     unprotected: bool | None = None,
     initial_cluster_state: Literal["new", "existing"] | None = None,
+    feature_level: int | None = None,
 ) -> T:
     """Open the replicated object in the directory `data`; `make()` creates it the first time.
 
@@ -49,7 +50,8 @@ def open(
     address in `members`.  `http` is a loopback address for operators' commands.  `tls` is the
     directory with this member's certificate (see `comitia tls`), which a cluster across hosts needs
     unless `unprotected` declares the network trusted.  With `initial_cluster_state="existing"`, an
-    empty directory never begins a new object.  Missing settings are read from COMITIA_MEMBERS
+    empty directory never begins a new object.  With `feature_level`, the previous version of
+    Comitia can still open `data`.  Missing settings are read from COMITIA_MEMBERS
     ("1=host:port,2=host:port"), COMITIA_NODE and so on.  Without `members`, the object has a single
     replica.
     """
@@ -60,7 +62,7 @@ def open(
     check_class(kind)
     given = {"members": members, "node": node, "peer": peer, "advertise": advertise, "http": http}
     given |= {"tls": None if tls is None else os.fspath(tls), "unprotected": unprotected}
-    given["initial_cluster_state"] = initial_cluster_state
+    given |= {"initial_cluster_state": initial_cluster_state, "feature_level": feature_level}
     config, operated = settings(name or kind.__qualname__, Path(data).absolute(), given)
     machine = ObjectMachine(made)
     if (size := len(machine.serializer.pack_checked(made))) > MAX_BYTES:

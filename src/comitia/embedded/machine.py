@@ -9,6 +9,8 @@ An exception is an ordinary reply, and does not stop any member.  The commands a
                              object, so that the constructor need not be deterministic; SIGN
                              identifies the proposer's `upgrade`, or is `-`; earlier releases
                              omit it
+    .<feature level 6 ...>   enables Comitia's own formats of that level; it has the form of a call,
+                             so that a release without feature levels for objects stops at it
     DO word [argument ...]   a command for the lock table, `comitia.machines.locks`
     ASK word [argument ...]  a query for the lock table
 
@@ -57,6 +59,7 @@ from comitia.embedded.serialization import (
 from comitia.embedded.upgrades import MISSING_ATTRIBUTE, attribute_names, run_upgrade
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
+from comitia.machines.cluster_state import LEVEL, UnsupportedLevel
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Reply
@@ -77,6 +80,8 @@ NO_UPGRADE = b"-"
 """The signature in a LEVEL command whose proposer's class has no `upgrade`."""
 FIRST_FEATURE_LEVEL = 5
 """The feature level of an object that has recorded none, as in all releases up to that level."""
+FEATURE_LEVEL = b".<feature level "
+"""The start of the command that raises it, and of the chunk that then begins each snapshot."""
 
 
 class OutdatedCode(Error, ValueError):
@@ -113,7 +118,29 @@ class _Head(Record, omit_defaults=True):
 
 
 _encode_head = msgspec.msgpack.Encoder().encode
-decode_head = msgspec.msgpack.Decoder(_Head).decode
+_decode_head = msgspec.msgpack.Decoder(_Head).decode
+
+
+def feature_level_command(level: int) -> Command:
+    """Return the log command that raises the object's feature level to `level`."""
+    return [FEATURE_LEVEL + b"%d of Comitia>" % level, b"", b"", b"0", b""]
+
+
+def _feature_level_in(word: bytes) -> int:
+    """Return the level that the first word of that command names.  Raises UnsupportedLevel."""
+    if (level := int(word.removeprefix(FEATURE_LEVEL).split()[0])) > LEVEL:
+        raise UnsupportedLevel(level)
+    return level
+
+
+def read_head(chunks: Iterator[bytes]) -> tuple[int, _Head]:
+    """Take the feature level and the header from the start of a snapshot.
+
+    Raises MsgspecError and UnsupportedLevel.
+    """
+    if (first := next(chunks, b"")).startswith(FEATURE_LEVEL):
+        return _feature_level_in(first), _decode_head(next(chunks, b""))
+    return FIRST_FEATURE_LEVEL, _decode_head(first)
 
 
 class ObjectMachine:
@@ -214,6 +241,11 @@ class ObjectMachine:
         self.time_ms = max(self.time_ms, time_ms)
         replies: list[Reply] = []
         for command in commands:
+            if command[0].startswith(FEATURE_LEVEL):
+                self.feature_level = max(self.feature_level, _feature_level_in(command[0]))
+                self.checkpoint = None  # a repair must not replay calls under other rules
+                replies.append(b"")
+                continue
             self._number += 1
             replies.append(reply := self._execute(command))
             if self.applied_index is not None and (told is not None or self.code.is_replaying):
@@ -623,13 +655,15 @@ class ObjectMachine:
         """Return the first chunks of a snapshot: the header and the lock table."""
         beside = list(self.coordination.snapshot())
         head = _Head(self.level, self.shape, self.time_ms, self._number, len(beside), is_released)
-        return [_encode_head(head), *beside]
+        if self.feature_level == FIRST_FEATURE_LEVEL:
+            return [_encode_head(head), *beside]
+        return [feature_level_command(self.feature_level)[0], _encode_head(head), *beside]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the whole state with a snapshot.  Raises DecodeError."""
         rest = iter(chunks)
         try:
-            head = decode_head(next(rest, b""))
+            feature_level, head = read_head(rest)
             if (stored := max(head.level, head.shape)) > self.supported_level:
                 raise DecodeError(too_new_message(self.kind, stored, self.supported_level))
             self.coordination.restore(islice(rest, head.beside))
@@ -637,7 +671,7 @@ class ObjectMachine:
                 instance = self.unpack_object(b"".join(rest), head.is_released)
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error
-        self.object = instance
+        self.object, self.feature_level = instance, feature_level
         self._enter_version(head.level, head.shape)
         self.time_ms, self._number = head.time_ms, head.number
         self.on_change(change_waiters.OBJECT)

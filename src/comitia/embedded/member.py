@@ -257,12 +257,12 @@ class EmbeddedMember:
             if starting.done():
                 starting.result()
             await self._start_serving()  # other members may come later
-            await asyncio.wait({starting, closing, *restarts}, return_when=asyncio.FIRST_COMPLETED)
+            ends: set[asyncio.Future[Any]] = {host.failure, closing, *restarts}
+            await asyncio.wait({starting, *ends}, return_when=asyncio.FIRST_COMPLETED)
             if starting.done():
                 starting.result()
             maintaining = asyncio.ensure_future(self._maintain(host))
-            ends: set[asyncio.Future[Any]] = {host.failure, closing, maintaining, *restarts}
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({maintaining, *ends}, return_when=asyncio.FIRST_COMPLETED)
             if host.failure.done():
                 host.failure.result()
             if maintaining.done():

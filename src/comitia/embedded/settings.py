@@ -18,6 +18,7 @@ from comitia.system.settings import settings_of
 Members = str | Mapping[int, str]
 NAMES = (
     "members", "node", "peer", "advertise", "http", "tls", "unprotected", "initial_cluster_state",
+    "feature_level",
 )  # fmt: skip
 
 
@@ -41,7 +42,9 @@ def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[C
     chosen = {key: value for key in NAMES if (value := _chosen(key, given)) is not None}
     members = chosen.get("members")
     if not members:
-        chosen = {key: chosen.get(key) for key in ("http", "initial_cluster_state")}
+        chosen = {
+            key: chosen.get(key) for key in ("http", "initial_cluster_state", "feature_level")
+        }
         chosen |= {"cluster": name, "data": str(directory)}
     else:
         initial = pairs(members) if isinstance(members, str) else members

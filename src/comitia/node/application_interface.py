@@ -18,6 +18,7 @@ from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.kernel.uniformity import Equal
 from comitia.node.application_files import ApplicationFiles
+from comitia.node.feature_levels import MemberLevels
 from comitia.node.features import Agreement, Contents, MemberPlacement, Stalls
 from comitia.node.flow_control import FlowControl
 from comitia.node.peers import Peers
@@ -87,10 +88,15 @@ class Application:
     def supported_level(self) -> int:
         """Return the highest feature level (version of the replicated commands and data) that this
         software supports.
-
-        The host reports this level to the peers.
         """
         return 0
+
+    @property
+    def offered_level(self) -> int:
+        """Return the level that the host reports to the peers: the supported one, unless the
+        setting `feature_level` is lower.
+        """
+        return self.supported_level
 
     @property
     def level(self) -> int:
@@ -100,6 +106,14 @@ class Application:
         Peers that support only a lower level are refused.
         """
         return 0
+
+    @property
+    def feature_levels(self) -> MemberLevels:
+        """Return the feature levels of Comitia itself.
+
+        Under `comitia.open`, `level` and `supported_level` are versions of the user's class.
+        """
+        return MemberLevels(self.level, self.supported_level)
 
     @property
     def memory(self) -> MemoryReport | None:

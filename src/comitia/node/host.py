@@ -35,12 +35,14 @@ from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.application_files import HostControls
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
+from comitia.node.config import ConfigError
 from comitia.node.damage_review import DamageReview
 from comitia.node.delivery import Delivery
 from comitia.node.disk_admission import DiskAdmission
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.host_options import HostOptions
 from comitia.node.leader_handover import LeaderHandover
+from comitia.node.level_hold import LevelHold
 from comitia.node.node_state import ELECTION_BYTES
 from comitia.node.peers import Peers
 from comitia.node.snapshots import Snapshots
@@ -103,9 +105,8 @@ class Host(Delivery):
         self.links = links = make_links(self)
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each lookup costs a system call
-        self.peers = Peers(
-            self, links, lambda: application.supported_level, options.client_addresses
-        )
+        self.peers = Peers(self, links, lambda: application.offered_level, options.client_addresses)
+        self._level_hold = LevelHold(self, application) if application.feature_levels.held else None
         self.timers = Timers(self._on_timer_due)
         self._directory = directory
         self.repair = StateRepair(
@@ -191,6 +192,8 @@ class Host(Delivery):
         )
         self.storage.watch(self.snapshots.needed_files)
         self.options.on_settled()
+        if self._level_hold is not None:
+            self._level_hold.check_data()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
         self.admission.start()
         await self.links.start(listen, self)
@@ -385,6 +388,13 @@ class Host(Delivery):
         self.links.send_report()  # other members use it to judge which of them reach each other
         self.wake()
 
+    def on_refused(self, peer: NodeId, reason: str) -> None:
+        if self._level_hold is not None:
+            try:
+                self._level_hold.check_refusal(peer, reason)
+            except ConfigError as error:
+                self.fail(error)
+
     def on_report(self, peer: NodeId, report: PeerReport) -> None:
         self.clocks.on_report(peer, report)
         if self.started:
@@ -506,6 +516,8 @@ class Host(Delivery):
             self._awaiting_disk = False
         self.links.flush()
         self.snapshots.after_turn()
+        if self._level_hold is not None:
+            self._level_hold.check_data()
         if self._has_urgent_input and not storage.busy:
             self.wake()
 

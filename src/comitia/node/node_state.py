@@ -18,6 +18,7 @@ from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.disk_admission import DiskAdmission
 from comitia.node.effect_queue import EffectQueue
+from comitia.node.feature_levels import MemberLevels
 from comitia.node.host_options import HostOptions
 from comitia.node.peers import Peers
 from comitia.node.quorum_support import uses_rule
@@ -99,7 +100,7 @@ class NodeState(LinkOwner):
             committed=self.view.committed,
             time_ms=self.now_ms() if self.knows_cluster_time else 0,
             linked=tuple(self.links.connected),
-            supported_level=self.application.supported_level,
+            supported_level=self.application.offered_level,
             served=addresses.get("redis"),
             certificate_expiry_s=0.0 if certificates is None else certificates.expiry_s,
             authority_expires_first=certificates is not None
@@ -119,10 +120,14 @@ class NodeState(LinkOwner):
             stalled=tuple(self.application.stalls.reports.values()),
             knows_quorum_rules=True,
             is_member=self.is_member(self.id),
+            feature_levels=self.application.feature_levels,
         )
 
     def required_level(self) -> int:
         return self.application.level
+
+    def feature_levels(self) -> MemberLevels:
+        return self.application.feature_levels
 
     def has_quorum_rule(self) -> bool:
         return self.protocol.quorum_needs is not None and uses_rule(self.view)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from comitia.kernel import NodeId, Replica, replace
+from comitia.node.feature_levels import MemberLevels
 from comitia.node.local_node import LocalNode
 from comitia.node.setting_rules import NOT_INSTALLED
 from comitia.node.tls.keyring import Keyring, RecordedKeys
@@ -21,12 +22,12 @@ class Peers:
         self,
         local: LocalNode,
         links: PeerLinks,
-        supported_level: Callable[[], int],
+        offered_level: Callable[[], int],
         client_addresses: Mapping[str, Address | None],
     ) -> None:
-        """`supported_level` and `client_addresses` are this member's own."""
+        """`offered_level` and `client_addresses` are this member's own."""
         self._local, self._links = local, links
-        self._supported_level, self._client_addresses = supported_level, client_addresses
+        self._offered_level, self._client_addresses = offered_level, client_addresses
         self._caught_up = False
 
     @property
@@ -74,11 +75,18 @@ class Peers:
     @property
     def common_level(self) -> int:
         """Return the highest feature level (version of the replicated commands and data) that all
-        members support, according to their latest status reports.
+        members offer, according to their latest status reports.
         """
         reports, others = self.reports, {*self._members} - {self._local.id}
         levels = [reports[id].supported_level if id in reports else 0 for id in others]
-        return min([self._supported_level(), *levels])
+        return min([self._offered_level(), *levels])
+
+    @property
+    def feature_levels(self) -> dict[NodeId, MemberLevels]:
+        """Return the levels that the other members have reported; all 0 where they have not."""
+        reports, others = self.reports, {*self._members} - {self._local.id}
+        reported = {id: reports[id].feature_levels for id in others if id in reports}
+        return {id: reported.get(id) or MemberLevels() for id in others}
 
     def reports_below(self, level: int) -> bool:
         """Return whether a member has reported that it does not support the feature `level`."""

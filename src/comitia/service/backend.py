@@ -16,6 +16,7 @@ from comitia.machines.safe_points import SafePoints
 from comitia.machines.state_machine import Command
 from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
+from comitia.node.feature_levels import MemberLevels, why_held
 from comitia.node.flow_control import FlowControl
 from comitia.service.absent_features import NoContentCheck
 from comitia.service.availability import ServiceGate
@@ -69,6 +70,9 @@ class Backend(Protocol):
         after it, may use.
         """
 
+    def why_held(self, level: int) -> str | None:
+        """Return the reason if the setting `feature_level` keeps the cluster below `level`."""
+
     @property
     def intake(self) -> FlowControl:
         """The count of commands in flight; while it is `full`, listeners apply backpressure."""
@@ -98,6 +102,9 @@ class RefusingBackend:
         asyncio.get_running_loop().call_soon(done, replies)
 
     read = write
+
+    def why_held(self, level: int) -> None:
+        return None
 
     def sync(self, done: ReplyCallback) -> None:
         self.write((), 0, done)
@@ -131,6 +138,7 @@ class BaseService(MemberApplication):
         self.gate = gate or ServiceGate()
         self.idle: Callable[[], None] = lambda: None
         """Called after each turn of the host, even an empty one, to free a little memory."""
+        self._is_attached = False
 
     def adopt_settings(self, settings: Config) -> None:
         self.settings = settings
@@ -143,7 +151,7 @@ class BaseService(MemberApplication):
         """Connect this service to `host`, which runs the consensus node.  Call this before serving
         clients; until then the service only applies log entries.
         """
-        self.host = host
+        self.host, self._is_attached = host, True
 
     def start_timers(self) -> None:
         """Begin to expire leases and to check quotas, after `attach`."""
@@ -160,6 +168,20 @@ class BaseService(MemberApplication):
     @property
     def usable(self) -> int:
         return self.level
+
+    @property
+    def feature_levels(self) -> MemberLevels:
+        return MemberLevels(self.level, self.supported_level, self.settings.feature_level)
+
+    @property
+    def offered_level(self) -> int:
+        return self.feature_levels.offered
+
+    def why_held(self, level: int) -> str | None:
+        """See `Backend.why_held`."""
+        if not self._is_attached:
+            return None
+        return why_held(self.host.peers.feature_levels | {self.host.id: self.feature_levels}, level)
 
     @property
     def no_writes(self) -> NotExecuted | None:

@@ -10,7 +10,7 @@ the later commands of its pipeline that were not requested yet are refused.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, cast
 
 from comitia.kernel import Node, Request
@@ -47,6 +47,9 @@ UNKNOWN = Unknown(
 )
 NO_QUORUM = NotExecuted(Reason.NO_QUORUM, "no quorum answers; try again")
 
+WhyHeld = Callable[[int], str | None]
+"""The type of `Backend.why_held`."""
+
 
 class RegisterAdapter(Protocol):
     """Translates client commands into requests to a leaderless register protocol, and the results
@@ -76,7 +79,7 @@ class RegisterAdapter(Protocol):
         are known to support the feature `level`.
         """
 
-    def reply(self, request: Request, result: Any) -> Reply:
+    def reply(self, request: Request, result: Any, why_held: WhyHeld) -> Reply:
         """Convert `result`, which the protocol returned for `request`, into the reply for the
         client.
         """
@@ -136,11 +139,9 @@ class LeaderlessBackend(BaseService):
         self._token = 0
         self._last_answer_ms = 0  # the time of the protocol's last answer
         self._expiry_timer = PeriodicTimer(lambda: CHECK_S, self.expire_keys)
-        self._is_attached = False
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
-        self._is_attached = True
         self._expiry_timer.start()
 
     def detach(self) -> None:
@@ -263,7 +264,7 @@ class LeaderlessBackend(BaseService):
         """Record the reply to the command of `request`."""
         if (in_flight := self._pop_in_flight(request)) is not None:
             call, index, _ = in_flight
-            self._set_reply(call, index, self.registers.reply(request, result))
+            self._set_reply(call, index, self.registers.reply(request, result, self.why_held))
 
     def refused(self, request: Request, reason: str) -> None:
         """Handle the protocol's refusal of `request`: answer its command with an error, and also

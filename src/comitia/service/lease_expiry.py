@@ -42,7 +42,7 @@ class LeaseLog(Protocol):
     def level(self) -> int: ...
 
     @property
-    def supported_level(self) -> int: ...
+    def offered_level(self) -> int: ...
 
     @property
     def takes_writes(self) -> bool: ...
@@ -111,7 +111,7 @@ class LeaseExpiry:
         self._awaits_change = True
         log = self._log
         previous_count = len(deadlines)
-        deadlines.upgrading = self.follows_levels and log.level < log.supported_level
+        deadlines.upgrading = self.follows_levels and log.level < log.offered_level
         was_writable, self._is_writable = self._is_writable, log.takes_writes
         deadlines.renew(
             self._machine.renewed(), self._checked_ms, was_writable and self._is_writable

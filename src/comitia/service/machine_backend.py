@@ -138,6 +138,8 @@ class MachineBackend:
         A member that has started without a majority has not replayed its log, and so does not know
         the cluster's feature level.  Its clients must get an error after which they try again.
         """
+        if (why := self.why_held(self._required_level)) is not None:
+            return NotExecuted(Reason.OUTDATED, why)
         is_certain = self.member.id and self.member.peers.reports_below(self._required_level)
         return OUTDATED if is_certain else VERSIONS_UNKNOWN
 
@@ -230,6 +232,10 @@ class MachineBackend:
     def usable(self) -> int:
         """The feature level (version of the command set) that write commands may use."""
         return self._log.usable
+
+    def why_held(self, level: int) -> str | None:
+        """See `Backend.why_held`."""
+        return self._log.why_held(level)
 
     @property
     def intake(self) -> FlowControl:

@@ -44,6 +44,9 @@ class FeatureLevels(Protocol):
     """The cluster's feature level; `ReplicatedService` documents these members."""
 
     @property
+    def offered_level(self) -> int: ...
+
+    @property
     def usable(self) -> int: ...
 
     def level_command(self, level: int) -> Command: ...
@@ -80,7 +83,7 @@ class Writes:
         queue = self._queue
         if not queue or not queue[-1].has_room(size):
             queue.append(PendingBatch(self._member.begin_batch()))
-            self._upgrading = self._machine.level < self._machine.supported_level
+            self._upgrading = self._machine.level < self._levels.offered_level
         if self._upgrading:
             self._raise_level(queue[-1])
         queue[-1].add(commands, size, done)

@@ -62,6 +62,7 @@ class ConnectOptions(TypedDict, total=False):
     tls: str | os.PathLike[str] | None
     unprotected: bool | None
     initial_cluster_state: str | None
+    feature_level: int | None
 
 
 class Connection:

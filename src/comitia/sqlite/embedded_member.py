@@ -64,9 +64,10 @@ async def serve(settings: MemberSettings) -> None:
     running = asyncio.create_task(start())
     events = stopped, *member.restart_requests
     waits: list[asyncio.Task[Any]] = [asyncio.create_task(event.wait()) for event in events]
-    await asyncio.wait([running, *waits], return_when=asyncio.FIRST_COMPLETED)
-    if running.done():
-        running.result()
+    await asyncio.wait([running, host.failure, *waits], return_when=asyncio.FIRST_COMPLETED)
+    for each in running, host.failure:
+        if each.done():
+            each.result()
     running.cancel()
     await asyncio.wait([running])
     await member.close(server.close)

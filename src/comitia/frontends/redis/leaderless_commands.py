@@ -22,7 +22,7 @@ from comitia.kernel import Node, Request, Table
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import MAX_STRING
-from comitia.machines.redis.command_spec import TOO_NEW
+from comitia.machines.redis.command_spec import TOO_NEW, too_new
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.redis.database_factory import new_databases
@@ -34,6 +34,7 @@ from comitia.machines.state_machine import Command
 from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.caspaxos.messages import Change, Register
 from comitia.protocols.caspaxos.node import CasPaxos
+from comitia.service.leaderless_backend import WhyHeld
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -66,6 +67,7 @@ _cell = msgspec.msgpack.Decoder(Cell).decode
 _call = msgspec.msgpack.Decoder(TimedCommand).decode
 _database = new_databases(LEVEL)[0]  # a scratch database, reused because creating one is slow
 
+EXPIRING_FIELDS_LEVEL = 5
 _TOO_LARGE = Failure(
     f"ERR not executed: a key takes {MAX_STRING} bytes at most where each is a register, for it is "
     "sent whole whenever it changes"
@@ -93,11 +95,13 @@ def _value_of(cell: Cell) -> Value:
 
 def _level_of(value: Value) -> int:
     """Return the feature level that a member needs to read `value` from a register."""
-    return 0 if isinstance(value, bytes) else 1 if first_field_deadline(value) is None else 5
+    if isinstance(value, bytes):
+        return 0
+    return 1 if first_field_deadline(value) is None else EXPIRING_FIELDS_LEVEL
 
 
 def _level_in(cell: Cell) -> int:
-    return 5 if _first_field_deadline_in(cell) else 1 if cell.kind else 0
+    return EXPIRING_FIELDS_LEVEL if _first_field_deadline_in(cell) else 1 if cell.kind else 0
 
 
 def _first_field_deadline_in(cell: Cell) -> int | None:
@@ -218,10 +222,10 @@ class CasPaxosRegisters:
             return Failure("ERR the empty key is reserved: caspaxos keeps its membership there")
         return Change(token, key, _encode(TimedCommand(now_ms, list(args), max(self.level, level))))
 
-    def reply(self, request: Request, result: Any) -> Reply:
-        """Return the `result` of a CASPaxos request unchanged: it is already a Redis reply."""
+    def reply(self, request: Request, result: Any, why_held: WhyHeld) -> Reply:
+        """Return the `result` of a CASPaxos request, which is already a Redis reply."""
         reply: Reply = result
-        return reply
+        return too_new(why_held(EXPIRING_FIELDS_LEVEL)) if reply is TOO_NEW else reply
 
 
 def _deadline(register: Register | None) -> int:
@@ -262,7 +266,7 @@ class AbdRegisters:
             case _:
                 return _refusal(self.name, args, "only GET key and SET key value need no consensus")
 
-    def reply(self, request: Request, result: Any) -> Reply:
+    def reply(self, request: Request, result: Any, why_held: WhyHeld) -> Reply:
         """Convert the `result` of an ABD request into a Redis reply: the value read, or OK."""
         return result if isinstance(request, ReadRegister) else OK
 

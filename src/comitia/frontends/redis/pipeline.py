@@ -16,7 +16,7 @@ from comitia.frontends.redis.actions import (
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES, restore_in_parts
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import TOO_NEW, Command
+from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.system import time
@@ -93,7 +93,7 @@ class CommandBatch:
             return _reject(connection, BackendCommand(args, False))  # the backend says LOADING
         level = max(command.level, 1 if connection.database and not command.local else 0)
         if level > server.level and not server.allows(level):
-            return _reject(connection, TOO_NEW)
+            return _reject(connection, server.too_new(level))
         if server.out_of_memory and "denyoom" in command.flags:
             return _reject(connection, server.no_room)
         if server.no_scripts is not None and command.group == "scripting":

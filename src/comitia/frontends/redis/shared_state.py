@@ -22,7 +22,7 @@ from comitia.frontends.redis.pipeline_abort import NOT_LOADED
 from comitia.frontends.redis.stats_command_names import RedisCommandNaming
 from comitia.frontends.redis.store_setting import apply_store_setting, awaited_store
 from comitia.frontends.redis.subscriptions import Subscriptions
-from comitia.machines.redis.command_spec import OUT_OF_MEMORY, CommandTable
+from comitia.machines.redis.command_spec import OUT_OF_MEMORY, CommandTable, too_new
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.machines.redis.version import redis_version
@@ -205,6 +205,10 @@ class ServerState(Listener[ClientState]):
             self.plain = plain_commands(self.level, checked)
             self.access.refresh()
         return self.loading or level <= self.level or level <= backend.usable
+
+    def too_new(self, level: int) -> Failure:
+        """Return the error for a command of a feature `level` that `allows` has denied."""
+        return too_new(self._restored.why_held(level))
 
     def must_record(self, *levels: int) -> bool:
         """Return whether all members support one of the feature `levels`, which the log lacks."""

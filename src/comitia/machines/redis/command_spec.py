@@ -293,6 +293,11 @@ TOO_NEW = Failure(
 OUT_OF_MEMORY = Failure("OOM command not allowed when used memory > 'maxmemory'.")
 
 
+def too_new(why_held: str | None) -> Failure:
+    """Return `TOO_NEW`, or the reason if it is the operator who holds the feature level."""
+    return TOO_NEW if why_held is None else Failure(f"ERR not executed: {why_held}")
+
+
 def unknown_subcommand(args: Sequence[bytes]) -> Failure:
     """Return the error for an unknown subcommand."""
     container, sub = text_of(args[0].upper()), text_of(args[1][:128])

@@ -89,6 +89,16 @@ class Metrics:
                 "Feature level of this version",
                 host.application.supported_level,
             ),
+            (
+                "comitia_cluster_feature_level",
+                "Feature level that the cluster has recorded",
+                host.application.feature_levels.recorded,
+            ),
+            (
+                "comitia_held_feature_level",
+                "The setting feature_level; 0 if it is not set",
+                host.application.feature_levels.held,
+            ),
             ("comitia_memory_limit_bytes", "Memory that the process may use", memory_limit()),
             ("comitia_commands_in_flight", "Commands that await replies", flow_control.commands),
             ("etcd_server_has_leader", "As comitia_has_leader", has_leader),

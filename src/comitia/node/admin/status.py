@@ -22,6 +22,7 @@ from comitia.node.admin.fault_tolerance import (
 from comitia.node.admin.integrity import Integrity, damaged_services, integrity
 from comitia.node.admin.password_consistency import mismatch_warning
 from comitia.node.admin.service_health import serves_nothing, summaries
+from comitia.node.feature_levels import MemberLevels
 from comitia.node.intact_copies import IntactCopies, MemberCopies
 from comitia.node.member_names import free_number, is_handed_out, member_called
 from comitia.node.quorum_support import majorities_only
@@ -56,7 +57,7 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     passwords: str | None = None
     """A warning if the peer asks clients for another password than this node does."""
     level: int | None = None
-    """The feature level that the peer supports, if it has reported one."""
+    """The feature level that the peer offers, if it has reported one."""
     progressing: bool = False
     """Whether a long operation for the peer advances, such as the transfer of a snapshot."""
     unavailable: tuple[str, ...] = ()
@@ -174,6 +175,8 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The used IDs of later disks, see `comitia.node.member_names`; None from an older version."""
     taken_ids: dict[str, int] = {}
     """The empty nodes that run under a present or former member's ID, by peer address."""
+    feature_levels: MemberLevels | None = None
+    """None from a version without the setting `feature_level`."""
 
     def member_called(self, number: int) -> int:
         """Return the ID of the member that an operator means by the name with `number`."""
@@ -302,6 +305,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         settings={} if links.settings is None else links.settings.values(),
         budget=dict(host.application.budget_usage()),
         level=host.application.supported_level,
+        feature_levels=host.application.feature_levels,
         services=summaries(host),
         tolerates=members.tolerates,
         member_copies={f"n{id}": row for id, row in host.copies.members.items()},

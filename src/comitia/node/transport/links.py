@@ -18,6 +18,7 @@ from typing import Protocol
 from comitia.kernel import NodeId
 from comitia.kernel.admission import SourceCluster
 from comitia.kernel.second_cluster import missed_member
+from comitia.node.feature_levels import LAST_UNHELD_LEVEL, TOO_OLD, MemberLevels, held_too_low
 from comitia.node.member_names import is_handed_out, name_number
 from comitia.node.member_settings import MemberSettings
 from comitia.node.storage.identity import AdmissionGate
@@ -94,6 +95,13 @@ class LinkOwner:
     def required_level(self) -> int:
         """Return the feature level that peers need: an older version would misread messages."""
         return 0
+
+    def feature_levels(self) -> MemberLevels:
+        """Return this node's feature levels."""
+        return MemberLevels()
+
+    def on_refused(self, peer: NodeId, reason: str) -> None:
+        """Called when `peer` has refused this node's handshake."""
 
     def has_quorum_rule(self) -> bool:
         """Return whether peers must support quorum systems other than majorities."""
@@ -524,10 +532,18 @@ class PeerLinks:
             self.settings.record(self.book.io_thread)
         return reason
 
-    def _is_too_old(self, report: PeerReport) -> bool:
-        if report.supported_level < self._owner.required_level():
-            return True
-        return not report.knows_quorum_rules and self._owner.has_quorum_rule()
+    def _version_refusal(self, src: NodeId, report: PeerReport) -> str | None:
+        """Return the reason if `src` lacks, or withholds, something that this cluster uses."""
+        owner, recorded = self._owner, self._owner.feature_levels().recorded
+        levels = report.feature_levels or MemberLevels(supported=LAST_UNHELD_LEVEL)
+        if levels.withholds(recorded):
+            return held_too_low(src, levels.held, recorded)
+        is_too_old = (
+            levels.supported < recorded
+            or report.supported_level < owner.required_level()
+            or (not report.knows_quorum_rules and owner.has_quorum_rule())
+        )
+        return f"n{src} {TOO_OLD}" if is_too_old else None
 
     def _check_report(
         self, src: NodeId, report: PeerReport | None, dialled: bool = False
@@ -539,12 +555,9 @@ class PeerLinks:
         reason = None
         if src < 0:  # a client, which stores nothing
             report = None
-        elif self._is_too_old(report or PeerReport()):
-            reason = (
-                f"n{src} runs an older version, which does not know what this cluster stores: "
-                "upgrade it"
-            )
-        elif report is not None and self.gate is not None:
+        else:
+            reason = self._version_refusal(src, report or PeerReport())
+        if reason is None and report is not None and self.gate is not None:
             reason = self.gate.check_peer(src, report.introduction, dialled)
         self._failed_dials.pop(src, None)
         if reason is not None:
@@ -687,6 +700,7 @@ class PeerLinks:
         self.refusals[peer] = reason
         self._dial_results.on_refused(peer, reason)
         self._warn_once("refused by peer", peer, reason)
+        self._owner.on_refused(peer, reason)
 
     def _warn_once(self, event: str, node: NodeId, reason: str, **fields: object) -> None:
         """Log a warning about `node`, unless the last warning for this `event` and node had the

@@ -9,6 +9,7 @@ import msgspec
 from comitia.kernel import NodeId
 from comitia.kernel.admission import Introduction
 from comitia.kernel.message import Record
+from comitia.node.feature_levels import MemberLevels
 from comitia.node.stall_report import Stall
 from comitia.system.addresses import Address
 
@@ -57,7 +58,7 @@ class PeerReport(Record):
     """The members to which the sender is connected; None from a version that does not report them.
     """
     supported_level: int = 0
-    """The newest feature level that the sender supports: see `Application.supported_level`."""
+    """The newest feature level that the sender offers: see `Application.offered_level`."""
     served: Address | None = None
     """The address for its Redis clients; None if it only serves its own machine."""
     certificate_expiry_s: float = 0.0
@@ -94,6 +95,8 @@ class PeerReport(Record):
     """Whether the sender counts itself among the voters or the learners."""
     authority_expires_first: bool = False
     """Whether `certificate_expiry_s` is that of an authority."""
+    feature_levels: MemberLevels | None = None
+    """None from a version without the setting `feature_level`."""
 
     def serves(self, service: str) -> bool:
         """Return whether `service` is neither damaged nor stalled at the sender."""

@@ -26,6 +26,7 @@ _NAMED_PLACEHOLDER: Final = re.compile(r"%%|%\(([^)]*)\)s")
 _EMBEDDED: Final = (
     "name", "members", "node", "peer", "advertise", "http", "tls", "unprotected",
     "initial_cluster_state",
+    "feature_level",
 )  # fmt: skip
 
 

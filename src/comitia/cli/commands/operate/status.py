@@ -15,6 +15,7 @@ from comitia.node.member_names import name_number, with_names
 from comitia.ops.byzantine.tolerance import Tolerance
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
+from comitia.ops.held_level import level_report
 from comitia.ops.placement import placement_in
 from comitia.ops.quorum_report import pin_lines, quorum_lines, quorum_report
 from comitia.ops.setting_differences import (
@@ -63,6 +64,7 @@ def command(
             "nodes": [found[id] for id in sorted(found)],
             "data": health.data,
             "services": health.services,
+            "feature_level": level_report(found, health.members),
             "differences": setting_differences(found),
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
             "troubles": {f"n{id}": reason for id, reason in sorted(health.troubles.items())},
@@ -149,6 +151,8 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         click.echo(f"trusting {health.trust}")
     for line in (*describe_software(found), *extension_usage(found), *describe_differences(found)):
         click.echo(with_names(line))
+    if advice := level_report(found, health.members).advice:
+        click.echo(with_names(advice))
     for note in health.notes:
         click.echo(f"! {note}")
     for remedy in health.remedies:

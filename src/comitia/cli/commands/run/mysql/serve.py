@@ -90,6 +90,12 @@ def _group_name(text: str) -> str:
     type=click.Choice(["new", "existing"]),
     help="With `existing`, a controller that has lost its disk bootstraps no new group.",
 )
+@click.option(
+    "--feature-level",
+    type=int,
+    metavar="LEVEL",
+    help="Holds the controllers at this feature level, so that an upgrade can be taken back.",
+)
 @click.option("--data", help="This controller's data directory.")
 @click.option("--peer", metavar="HOST:PORT", help="Where it listens, if not as in --members.")
 @click.option("--http", metavar="HOST:PORT", help="The address for operators and proxies.")

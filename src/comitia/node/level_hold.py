@@ -1,0 +1,42 @@
+"""Stops a member whose setting `feature_level` is below the level that its cluster has recorded."""
+
+from __future__ import annotations
+
+from comitia.kernel import NodeId
+from comitia.node.application_interface import Application
+from comitia.node.config import ConfigError
+from comitia.node.feature_levels import HELD_TOO_LOW, LAST_UNHELD_LEVEL, TOO_OLD, held_too_low
+from comitia.node.local_node import LocalNode
+
+
+class LevelHold:
+    """Compares the setting with this member's data, and with the answers of its peers.
+
+    The data alone do not suffice: a new member has none, and the entry that records the level may
+    lie in a part of the log that the member applies only once a leader has admitted it.
+    """
+
+    def __init__(self, local: LocalNode, application: Application) -> None:
+        self._local, self._application = local, application
+        self._refusing_peers: set[NodeId] = set()
+
+    def check_data(self) -> None:
+        """Raise ConfigError if the applied state has a higher level than the setting allows."""
+        levels = self._application.feature_levels
+        if 0 < levels.held < levels.recorded:
+            raise ConfigError(held_too_low(self._local.id, levels.held, levels.recorded))
+
+    def check_refusal(self, peer: NodeId, reason: str) -> None:
+        """Raise ConfigError once a correct peer has refused this member for its setting."""
+        local, levels = self._local, self._application.feature_levels
+        is_from_older_peer = reason.endswith(TOO_OLD) and levels.withholds(LAST_UNHELD_LEVEL)
+        if not (is_from_older_peer or (levels.held and reason.endswith(HELD_TOO_LOW))):
+            return
+        self._refusing_peers.add(peer)
+        if (byzantine := local.protocol.byzantine) is not None:
+            voters = local.view.voters
+            if len(self._refusing_peers.intersection(voters)) <= byzantine.max_faulty(len(voters)):
+                return
+        if is_from_older_peer:
+            reason = held_too_low(local.id, levels.held, LAST_UNHELD_LEVEL)
+        raise ConfigError(reason)
