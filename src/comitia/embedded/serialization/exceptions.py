@@ -48,6 +48,7 @@ def new_exception(kind: Any, arguments: Sequence[Any]) -> BaseException:
         made = kind.__new__(kind, *arguments)
     with suppress(TypeError):  # a subclass need not pass what its base expects
         builtin.__init__(made, *arguments)  # which sets `errno`, `code` and the like
+    assert isinstance(made, BaseException)
     return made
 
 
