@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import shutil
 import subprocess
@@ -14,6 +15,7 @@ from timeouts import copy_in_use, wait
 
 import comitia
 import comitia.sqlite
+from comitia.embedded.proxy import access_to
 from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.leadership import transfer_leadership
@@ -179,3 +181,24 @@ def test_a_rescue_needs_the_class_only_for_calls_that_no_snapshot_has(
         assert "the object is left with n1" in said and "CHANGED" not in said
         with comitia.open(Stock, tmp_path / f"{survivor}.new" / "n1") as stock:
             assert stock.put("chair") == 8
+
+
+def test_three_different_objects_become_one_by_the_remedy_of_the_status(members, tmp_path):
+    for stock in [members.open(node) for node in (1, 2, 3)]:
+        stock.put("chair")
+    for node, stock in members.opened.items():
+        assert stock.of("chair") == 3
+        access_to(stock).member.machine.object.left["desk"] = node  # as `uuid4` would
+    at = "--node", members.http(1)
+    assert "no majority agrees" in operate("verify", *at, status=1)
+    refusal = operate("backup", tmp_path / "refused.backup", *at, status=1)
+    assert "comitia status" in refusal and "--without" not in refusal
+    (remedy,) = json.loads(operate("status", "-o", "json", *at, status=1))["remedies"]
+    (kept,) = remedy["steps"][0].pop("survivors")
+    assert remedy["steps"] == [{"action": "rescue", "only": True}]
+    members.close()
+    members.data = tmp_path / "new"
+    operate("rescue", tmp_path / f"n{kept}", "--data", members.data, "--yes")
+    rescued = [members.open(node) for node in (1, 2, 3)]
+    assert [(stock.of("chair"), stock.of("desk")) for stock in rescued] == [(3, kept)] * 3
+    assert "SOUND" in operate("verify", *at)

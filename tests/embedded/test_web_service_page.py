@@ -22,7 +22,7 @@ from comitia.ops.local_cluster import Ports
 pytest.importorskip("fastapi")
 
 PAGE = (Path(__file__).parents[2] / "docs" / "web-service.md").read_text()
-FIRST_SHOP, MAIN, SECOND_SHOP = re.findall(r"```python\n(.*?)```", PAGE, re.S)
+FIRST_SHOP, MAIN, SECOND_SHOP, REVERTED_SHOP = re.findall(r"```python\n(.*?)```", PAGE, re.S)
 CERTIFY, SETTINGS, START, EXISTING = re.findall(r"```sh\n(.*?)```", PAGE, re.S)
 FIRST_USE, SECOND_USE, BACKUP, REPLACE, RESCUE, RESTORE = re.findall(
     r"```console\n(.*?)```", PAGE, re.S
@@ -138,6 +138,14 @@ def set_up(machines):
         machine.settings += EXISTING
 
 
+def deploy(machine, shop, number):
+    """Take one machine's step of a rolling deploy; the signal `number` stops its uvicorn."""
+    machine.install(shop)
+    machine.stop(number)
+    start_all([machine], 1)
+    wait(lambda: machine.run("comitia status"), "the status", PATIENCE_S)
+
+
 @pytest.mark.slow
 def test_the_object_of_both_readmes_counts_on(tmp_path):
     for count, name in enumerate(("README.md", "README.zh-CN.md"), 1):
@@ -160,6 +168,10 @@ def test_on_one_machine_an_invoice_outlasts_a_kill_and_a_deploy(machines):
     assert machine.ask("/invoices/second?net=100", "PUT") == 121
     assert machine.ask("/invoices") == {"first": 119, "second": 121}
     machine.stop()
+    machine.install(REVERTED_SHOP)
+    start_all([machine], 3)
+    assert machine.ask("/invoices/third?net=100", "PUT") == 119
+    machine.stop()
     assert "changed" not in machine.log and "Traceback" not in machine.log
 
 
@@ -172,15 +184,15 @@ def test_the_page_from_the_first_start_to_the_restore(machines):
     one.follow(FIRST_USE)
     assert len({wait(lambda m=m: m.wait_for(1)["scheduler"], "one") for m in machines}) == 1
     for machine, number in zip(machines, (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)):  # noqa: B905
-        machine.install(SECOND_SHOP)
-        machine.stop(number)
-        start_all([machine], 1)
-        wait(lambda machine=machine: machine.run("comitia status"), "the status", PATIENCE_S)
+        deploy(machine, SECOND_SHOP, number)
     three.wait_for(2)
-    three.follow(SECOND_USE + BACKUP)
-
+    three.follow(SECOND_USE)
     for machine in machines:
         machine.workers = 1  # which starts much sooner
+        deploy(machine, REVERTED_SHOP, signal.SIGTERM)
+    three.wait_for(3)
+    three.follow(BACKUP)
+
     two.stop(signal.SIGKILL)
     shutil.rmtree(two.directory / "data")
     two.start()

@@ -9,8 +9,12 @@ import msgspec
 from comitia.node.admin.integrity import describe
 from comitia.node.admin.status import NodeStatus
 from comitia.node.content_report import ContentReport, ServiceComparison
+from comitia.node.member_names import name_number
 from comitia.ops.cluster_status import node_names
+from comitia.system.remedy import Remedy, Step, remedy
 
+OBJECT_SERVICE = "object"
+"""The only service of the members that `comitia.open` runs."""
 RECENT_MS = 24 * 3_600_000
 """The status mentions a repair for this long."""
 
@@ -68,6 +72,25 @@ def agreement_of(found: Mapping[int, NodeStatus], reference: NodeStatus) -> Agre
         tuple(unverified),
         members <= reports.keys() and any(reports[id].expected for id in unverified),
     )
+
+
+def dispute_remedies(found: Mapping[int, NodeStatus], leader: int | None) -> list[Remedy]:
+    """Return the way out if no majority agrees on a replicated object.
+
+    Nobody can write its right value, as of a key, and no member sends a copy to a new one.  The
+    `leader` is the first choice, because its log has every acknowledged command.
+    """
+    results = (report.services.get(OBJECT_SERVICE) for report in _reports(found).values())
+    result = max(filter(None, results), key=lambda each: each.slot, default=None)
+    if result is None or result.verdict != "disputed":
+        return []
+    compared = result.agreeing + result.differing
+    kept = name_number(leader if leader in compared else compared[0])
+    absent = node_names(map(name_number, result.absent))
+    reason = f"to keep the object of n{kept}, or of a member that you choose"
+    if absent:
+        reason = f"if {absent} cannot decide, {reason}"
+    return [remedy(reason, Step("rescue", survivors=(kept,), only=True))]
 
 
 def _agrees(

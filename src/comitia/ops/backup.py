@@ -37,6 +37,7 @@ from comitia.node.application_files import whole_digest
 from comitia.node.intact_copies import IntactCopies, without_options
 from comitia.node.storage.backup_file import Backup, BackupError, open_private
 from comitia.node.storage.snapshots import extend
+from comitia.ops.agreement import OBJECT_SERVICE
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
 from comitia.ops.byzantine.certificate import Certificate, NotCertified, Signers, check_certificate
 from comitia.ops.byzantine.certified_backup import download_certified
@@ -52,6 +53,7 @@ from comitia.service.stalls.offline import BacklogLoader
 from comitia.service.stalls.replay import Replay
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.operator_statistics import UNAVAILABLE
+from comitia.system.remedy import ASK_STATUS
 
 CHUNK_BYTES = 1 << 20
 REPLY_TIMEOUT_S = 60.0
@@ -270,7 +272,9 @@ def _ways_out(cluster: ClusterStatus, without: Collection[str]) -> Iterator[str]
     }
     rows = _own_copies(cluster).members.values()
     obstacles = min(((row.impaired | disputed) - {*without} for row in rows), key=len, default=())
-    if obstacles:
+    if OBJECT_SERVICE in obstacles:
+        yield str(ASK_STATUS)
+    elif obstacles:
         yield f"to save the other services: {without_options([*without, *obstacles])}"
 
 

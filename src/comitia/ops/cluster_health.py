@@ -12,7 +12,7 @@ from comitia.node.admin.fault_tolerance import no_answer_message
 from comitia.node.admin.service_summary import ServiceSummary, summarize_services
 from comitia.node.admin.status import NodeStatus
 from comitia.node.member_names import name_number, with_names
-from comitia.ops.agreement import Agreement, agreement_of, repair_notes
+from comitia.ops.agreement import Agreement, agreement_of, dispute_remedies, repair_notes
 from comitia.ops.byzantine.accusations import diagnoses, faulty_replicas, repaired_faults
 from comitia.ops.byzantine.agreed_status import (
     MEMBERS_ASK,
@@ -174,7 +174,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         [with_names(note, members) for note in notes],
         served,
         data,
-        remedies=remedies,
+        remedies=remedies + dispute_remedies(found, reference.leader),
     )
 
 

@@ -46,6 +46,8 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     survivors: tuple[int, ...] = ()
     """The nodes whose data directories a rescue needs, as far as they still exist."""
     without: tuple[str, ...] = ()
+    only: bool = False
+    """Whether the rescue must get no other directories than those of `survivors`."""
 
     def __str__(self) -> str:
         match self.action:
@@ -62,6 +64,8 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
                 return f"repeat this command{' with ' if options else ''}{shlex.join(options)}"
             case "rescue":
                 names = ", ".join(f"n{id}" for id in self.survivors)
+                if self.only:
+                    return f"stop all nodes, and give only the data of {names} to comitia rescue"
                 return (
                     f"stop all nodes, and give the data directories of {names}, and any others "
                     "that are left, to comitia rescue"

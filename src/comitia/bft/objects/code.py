@@ -99,7 +99,10 @@ class Code:
         self.activate()
         serializer = self.serializer_at(level)
         if self.version < version:
-            raise UnfitCode(f"it has version {self.version}, and the object has version {version}")
+            raise UnfitCode(
+                f"it has version {self.version}, and the object has version {version}: to go "
+                f"back, deploy the earlier behaviour as version {version + 1}"
+            )
         try:
             with ExecutionContext(time_ms, number):  # for the defaults of new fields
                 instance = serializer.load(data)

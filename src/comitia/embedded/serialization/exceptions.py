@@ -35,12 +35,11 @@ def exception_parts(error: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
     return arguments, {**dict(*state), **attributes_of(error)}
 
 
-def new_exception(kind: Any, arguments: Sequence[Any]) -> BaseException:
+def new_exception(kind: Any, arguments: Sequence[Any]) -> Any:
     """Return an instance of `kind` without attributes."""
     if is_of_pydantic(kind):
         title, errors, *options = arguments
-        made: BaseException = kind.from_exception_data(title, [*map(_line, errors)], *options)
-        return made
+        return kind.from_exception_data(title, [*map(_line, errors)], *options)
     builtin = _builtin_base(kind)
     try:
         made = builtin.__new__(kind, *arguments)
