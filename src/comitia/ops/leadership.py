@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from comitia.clients.admin import STATUS_TIMEOUT_S
+from comitia.clients.admin import STATUS_TIMEOUT_S, status_of
 from comitia.clients.untrusted import printable
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.admin_requests import ChangeRejected, request_change
@@ -110,6 +110,15 @@ def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[NodeStat
         f"{node_names(failed) or 'nobody'} {'do' if len(failed) > 1 else 'does'} not); "
         "see `comitia status`"
     )
+
+
+def status_if_leader(at: str) -> NodeStatus | None:
+    """Return the status of the node at `at`, if that answers and leads."""
+    try:
+        status = status_of(at)
+    except OSError:
+        return None
+    return status if status.outside is None and status.leader == status.node else None
 
 
 def _may_elect(found: Mapping[int, NodeStatus]) -> bool:

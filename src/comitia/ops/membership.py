@@ -33,7 +33,7 @@ from comitia.ops.conditional_change import (
     warnings_for_older,
 )
 from comitia.ops.errors import OperationError
-from comitia.ops.leadership import find_coordinator
+from comitia.ops.leadership import find_coordinator, status_if_leader
 from comitia.ops.quorum_report import describe_rule, zones_of
 from comitia.ops.recovery_advice import rescue
 from comitia.quorums.rules import Successors, rule_after, system_of
@@ -371,7 +371,7 @@ def await_catch_up(
     nodes: tuple[str, ...], id: int, on_progress: OnProgress, leaving: int = 0
 ) -> None:
     """Wait until the learner `id` has caught up.  Raises OperationError if it stalls."""
-    status, _ = find_coordinator(nodes, leaving)
+    status, at = find_coordinator(nodes, leaving)
     target, round_began_s = status.committed, time.monotonic()
     previous, advanced_s, reported_s = -1, round_began_s, round_began_s
     while True:
@@ -399,7 +399,9 @@ def await_catch_up(
             note = ", and is receiving a snapshot" if copying else ""
             on_progress(f"n{id} has {committed:,} of {status.committed:,} slots{note}")
         time.sleep(POLL_S)
-        status, _ = find_coordinator(nodes, leaving)
+        # A poll of all nodes waits for a silent machine, which alone takes longer than `ROUND_S`.
+        leader = status_if_leader(at)
+        status, at = (leader, at) if leader else find_coordinator(nodes, leaving)
 
 
 def _commit_index(status: NodeStatus, id: int) -> int | None:
