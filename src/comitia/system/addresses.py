@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ipaddress
+
 from comitia.kernel.message import Record
 
 
@@ -23,6 +25,15 @@ class Address(Record, order=True):
     def here_only(self) -> bool:
         """Whether this is a loopback address."""
         return self.host in ("localhost", "::1") or self.host.startswith("127.")
+
+    @property
+    def is_name(self) -> bool:
+        """Whether the host is a name, which must be looked up, and not an IP address."""
+        try:
+            ipaddress.ip_address(self.host)
+        except ValueError:
+            return True
+        return False
 
     @property
     def numeric(self) -> Address:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 
 import pytest
 from node_cluster import Cluster, bound, eventually
@@ -84,3 +85,30 @@ def test_a_restart_at_the_same_address_announces_nothing_and_keeps_the_former_on
     for now_ms, own in enumerate((old, new, new), start=100):
         announce(book := AddressBook(tmp_path / "book", [own]), own, now_ms)
     assert book.entries == (AddressEntry(1, new.peer, stamp=101, former=old.peer),)
+
+
+def test_a_peer_whose_name_leads_nowhere_any_more_is_dialled_where_it_dials_from(
+    tmp_path, monkeypatch
+):
+    names, look_up = {"db3.test": "127.0.0.1"}, socket.getaddrinfo
+
+    def cached(host, *arguments, **keywords):
+        return look_up(names.get(host, host), *arguments, **keywords)
+
+    monkeypatch.setattr(socket, "getaddrinfo", cached)
+
+    async def life():
+        cluster = Announcing(tmp_path)
+        named = cluster.addresses | {3: Address("db3.test", cluster.addresses[3].port)}
+        cluster.lists = dict.fromkeys((1, 2, 3), named)
+        await cluster.start_all()
+        await cluster.linked()
+        names["db3.test"] = "127.0.0.9"  # where it no longer is
+        await cluster.restart(3)
+        await cluster.propose([b"with a cached name"])
+        await cluster.stop(1)
+        await cluster.start(1)  # this process has never seen the name work
+        await eventually(lambda: f"n1 dials {named[3]} in vain" in cluster.notes())
+        await cluster.stop_all()
+
+    asyncio.run(life())

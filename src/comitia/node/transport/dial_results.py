@@ -18,6 +18,8 @@ class DialResults:
         self._misdirected: defaultdict[NodeId, dict[Address, str]] = defaultdict(dict)
         """The addresses at which another node has answered, each with its refusal."""
         self._unanswered: dict[NodeId, Address] = {}
+        self._answered: dict[NodeId, Address] = {}  # the last name that has led to each peer
+        self._origins: dict[NodeId, str] = {}  # the IP address from which each has dialled in
 
     def on_dial(self, peer: NodeId, address: Address) -> None:
         """Note an attempt; the next `on_` calls for `peer` tell its result."""
@@ -26,6 +28,8 @@ class DialResults:
     def on_welcome(self, peer: NodeId) -> None:
         """Note that `peer` has answered."""
         self._misdirected[peer].pop(self._dialled[peer], None)
+        if self._dialled[peer].is_name:
+            self._answered[peer] = self._dialled[peer]
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
         """Note that some node has answered with a refusal."""
@@ -38,9 +42,21 @@ class DialResults:
         """Note that nobody has answered."""
         self._unanswered[peer] = self._dialled[peer]
 
-    def on_inbound(self, peer: NodeId) -> None:
-        """Note that `peer` has dialled this node, and may have been down until now."""
+    def on_inbound(self, peer: NodeId, origin: str) -> None:
+        """Note that `peer`, which may have been down until now, has dialled in from `origin`."""
         self._unanswered.pop(peer, None)
+        self._origins[peer] = origin
+
+    def take_origin(self, peer: NodeId) -> Address | None:
+        """Return, once, the address from which `peer` has dialled in, if its name seems outdated.
+
+        Name servers cache the old address of a peer that has moved, as a restarted pod has.  A name
+        that has never led to the peer is a mistake instead, which the status must go on showing.
+        """
+        name = self._answered.get(peer)
+        if name is None or self._unanswered.get(peer) != name or not self._origins.get(peer):
+            return None
+        return Address(self._origins.pop(peer), name.port)
 
     def last_dialled(self, peer: NodeId) -> Address:
         """Return the address of the latest attempt, and so of a connection that is open."""

@@ -338,8 +338,10 @@ class PeerLinks:
     async def _dial(self, peer: NodeId) -> None:
         pause_s, failures = BACKOFF_S[0], 0
         while addresses := self.addresses_of(peer):
+            origin = self._dial_results.take_origin(peer) if peer in self._inbound else None
+            address = origin or addresses[failures % len(addresses)]
             try:
-                welcomed = await self._run_connection(peer, addresses[failures % len(addresses)])
+                welcomed = await self._run_connection(peer, address)
             except Exception as error:  # noqa: BLE001 - otherwise nobody would dial this peer again
                 log.error("dialling failed", node=peer, error=repr(error))
                 welcomed = False
@@ -618,7 +620,7 @@ class PeerLinks:
             existing.close()  # a peer dials again when its earlier connection has timed out
         self._inbound[src] = inbound
         self.inbound_count += 1
-        self._dial_results.on_inbound(src)
+        self._dial_results.on_inbound(src, inbound.origin)
         inbound.pause(self._paused)
         log.info("peer connected", node=src)
         if src in self._redial_events:

@@ -250,6 +250,13 @@ class InboundConnection(PeerConnection):
         if self._handshake_timer is not None:
             self._handshake_timer.cancel()
 
+    @property
+    def origin(self) -> str:
+        """The IP address from which the peer has dialled; empty if it has hung up at once."""
+        assert self.transport is not None
+        address = self.transport.get_extra_info("peername")
+        return str(address[0]) if address else ""
+
     def _on_hello(self, kind: int, payload: bytes) -> None:
         assert self.transport is not None
         if kind != frames.HELLO:
