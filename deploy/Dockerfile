@@ -10,9 +10,10 @@ FROM python:3.12-slim
 
 RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -r /var/lib/apt/lists/*
 COPY --from=build /wheels /wheels
+# A new volume gets the owner of the directory at which compose.yaml mounts it.
 RUN pip install --no-cache-dir "$(echo /wheels/*.whl)[fast,js,store]" && rm -r /wheels \
     && useradd --uid 10001 comitia \
-    && install -d -o comitia -g comitia -m 750 /data /certs
+    && install -d -o comitia -g comitia -m 750 /data /certs /certs/n1 /certs/n2 /certs/n3
 
 USER comitia
 WORKDIR /data

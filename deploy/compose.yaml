@@ -5,7 +5,7 @@
 #   docker compose -f deploy/compose.yaml up
 #
 # Clients of this machine find Redis at 7001 to 7003, ZooKeeper from 7301, etcd from 7401, SQL from 7501 and CouchDB from 7601.
-# The authority is /certs/ca.crt of any node.
+# The authority is /certs/n1/ca.crt in the container n1.  Its key stays in the volume `certs`, which no node mounts.
 #
 # Once the cluster runs, set COMITIA_INITIAL_CLUSTER_STATE below to `existing`, so that empty volumes never bootstrap another.
 
@@ -33,24 +33,24 @@ services:
   certificates:
     image: comitia
     command: [tls, init, /certs, n1=n1, n2=n2, n3=n3]
-    volumes: ["certs:/certs"]
+    volumes: ["certs:/certs", "certs-n1:/certs/n1", "certs-n2:/certs/n2", "certs-n3:/certs/n3"]
 
   n1:
     <<: *node
     environment: {<<: *settings, COMITIA_NODE: "1", COMITIA_TLS: /certs/n1}
-    volumes: ["n1:/data", "certs:/certs:ro"]
+    volumes: ["n1:/data", "certs-n1:/certs/n1:ro"]
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:7301:7301", "127.0.0.1:7401:7401", "127.0.0.1:7501:7501", "127.0.0.1:7601:7601"]
 
   n2:
     <<: *node
     environment: {<<: *settings, COMITIA_NODE: "2", COMITIA_TLS: /certs/n2}
-    volumes: ["n2:/data", "certs:/certs:ro"]
+    volumes: ["n2:/data", "certs-n2:/certs/n2:ro"]
     ports: ["127.0.0.1:7002:7001", "127.0.0.1:7302:7301", "127.0.0.1:7402:7401", "127.0.0.1:7502:7501", "127.0.0.1:7602:7601"]
 
   n3:
     <<: *node
     environment: {<<: *settings, COMITIA_NODE: "3", COMITIA_TLS: /certs/n3}
-    volumes: ["n3:/data", "certs:/certs:ro"]
+    volumes: ["n3:/data", "certs-n3:/certs/n3:ro"]
     ports: ["127.0.0.1:7003:7001", "127.0.0.1:7303:7301", "127.0.0.1:7403:7401", "127.0.0.1:7503:7501", "127.0.0.1:7603:7601"]
 
 secrets:
@@ -59,6 +59,9 @@ secrets:
 
 volumes:
   certs:
+  certs-n1:
+  certs-n2:
+  certs-n3:
   n1:
   n2:
   n3:

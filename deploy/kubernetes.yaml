@@ -1,22 +1,5 @@
-# Three nodes in Kubernetes, encrypted and with a password.  First the certificates and the password:
-#
-#   clients=comitia-clients,comitia
-#   comitia tls init certs n1=comitia-0.comitia,$clients n2=comitia-1.comitia,$clients n3=comitia-2.comitia,$clients
-#   kubectl create secret generic comitia-certs --from-file=ca.crt=certs/ca.crt \
-#     --from-file=n1.crt=certs/n1/tls.crt --from-file=n1.key=certs/n1/tls.key \
-#     --from-file=n2.crt=certs/n2/tls.crt --from-file=n2.key=certs/n2/tls.key \
-#     --from-file=n3.crt=certs/n3/tls.crt --from-file=n3.key=certs/n3/tls.key
-#   kubectl create secret generic comitia-password --from-literal=password="$(openssl rand -hex 24)"
-#   kubectl apply -f deploy/kubernetes.yaml
-#
-# Once the cluster runs, set COMITIA_INITIAL_CLUSTER_STATE below to `existing` and apply this file again, so that empty
-# volumes never bootstrap another.
-#
-# Clients connect to comitia-clients, which leads to pods that are ready.  Operators and Prometheus ask each pod:
-# comitia-0.comitia:7201, and so on.  Certificates that are replaced are taken over without a restart.
-#
-# To leave a service out, set its variable, such as COMITIA_SQL, to "off".  A pod stays ready while any of its
-# services works.  If one service matters most, make the readiness probe ask for it alone, as with /readyz/etcd.
+# Three nodes in Kubernetes, encrypted and with a password.  docs/kubernetes.md has the commands that install them, and
+# those that update, grow, repair, restore and rescue the cluster.
 
 apiVersion: v1
 kind: Service
@@ -69,7 +52,6 @@ spec:
   serviceName: comitia
   replicas: 3
   podManagementPolicy: Parallel
-  minReadySeconds: 5  # by then the other members know, too, that it has caught up
   selector:
     matchLabels: {app: comitia}
   template:
@@ -77,7 +59,7 @@ spec:
       labels: {app: comitia}
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 70  # for preStop, and a clean stop
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -88,14 +70,28 @@ spec:
                   matchLabels: {app: comitia}
       containers:
         - name: comitia
-          image: comitia
+          image: comitia:local
+          imagePullPolicy: IfNotPresent
           # comitia-0 is n1, and so on.  As in the image, tini reaps orphaned processes.
           command:
             - tini
             - --
             - sh
             - -c
-            - n=$((${HOSTNAME##*-} + 1)); exec comitia serve --id $n --tls /certs/n$n
+            - |
+              [ -z "$MAINTENANCE" ] || exec sleep infinity
+              n=$((${HOSTNAME##*-} + 1))
+              mkdir -p /tmp/tls
+              ln -sf /certs/ca.crt /tmp/tls/ca.crt
+              ln -sf /certs/n$n.crt /tmp/tls/tls.crt
+              ln -sf /certs/n$n.key /tmp/tls/tls.key
+              exec comitia serve --id $n --tls /tmp/tls --advertise $HOSTNAME.comitia:7101
+          # A new pod has a new address, and name servers cache the old one for up to 30 s.  So the next pod stays a
+          # member for longer than that.  minReadySeconds would not do: evictions ignore it, and so do the updates of
+          # parallel pods in many versions of Kubernetes.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "35"]}
           env:
             - name: COMITIA_MEMBERS
               value: 1=comitia-0.comitia:7101,2=comitia-1.comitia:7101,3=comitia-2.comitia:7101
@@ -110,6 +106,7 @@ spec:
             - {name: COMITIA_DATA, value: /data/node}
             - {name: COMITIA_LOG, value: json}
             - {name: COMITIA_PASSWORD_FILE, value: /password/password}
+            - {name: COMITIA_TLS, value: /certs}  # for the commands of `kubectl exec`
           ports:
             - {name: redis, containerPort: 7001}
             - {name: zookeeper, containerPort: 7301}
@@ -143,19 +140,7 @@ spec:
         - name: password
           secret: {secretName: comitia-password, defaultMode: 0440}
         - name: certs
-          secret:
-            secretName: comitia-certs
-            defaultMode: 0440
-            items:
-              - {key: ca.crt, path: n1/ca.crt}
-              - {key: n1.crt, path: n1/tls.crt}
-              - {key: n1.key, path: n1/tls.key}
-              - {key: ca.crt, path: n2/ca.crt}
-              - {key: n2.crt, path: n2/tls.crt}
-              - {key: n2.key, path: n2/tls.key}
-              - {key: ca.crt, path: n3/ca.crt}
-              - {key: n3.crt, path: n3/tls.crt}
-              - {key: n3.key, path: n3/tls.key}
+          secret: {secretName: comitia-certs, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

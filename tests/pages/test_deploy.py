@@ -69,23 +69,48 @@ def test_compose_starts_three_protected_nodes() -> None:
         assert config.advertised_peer().host == f"n{id}"
 
 
-def test_kubernetes_founds_a_cluster_of_three_protected_nodes() -> None:
+def test_compose_gives_a_node_its_own_key_and_no_other() -> None:
+    services: Any = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
+    written = dict(each.split(":") for each in services["certificates"]["volumes"])
+    owned = re.findall(r"install -d -o comitia (.*)", (DEPLOY / "Dockerfile").read_text())[0]
+    assert {*written.values()} <= {*owned.split()}
+    for name in ("n1", "n2", "n3"):
+        mounted = dict(each.split(":")[:2] for each in services[name]["volumes"])
+        assert [written[volume] for volume in mounted if volume in written] == [f"/certs/{name}"]
+    assert "/deploy/password" in (DEPLOY.parent / ".gitignore").read_text().split()
+
+
+def test_kubernetes_founds_a_cluster_of_three_protected_nodes_and_starts_a_fourth(
+    tmp_path: Path,
+) -> None:
     text = (DEPLOY / "kubernetes.yaml").read_text()
     clients, service, _, stateful = yaml.safe_load_all(text)
     assert service["spec"]["publishNotReadyAddresses"]
     assert service["metadata"]["name"] == stateful["spec"]["serviceName"]
     assert "publishNotReadyAddresses" not in clients["spec"]  # they are sent to pods that are ready
-    assert f"clients={clients['metadata']['name']}," in text  # which certificates must name
+    page = (DEPLOY.parent / "docs" / "kubernetes.md").read_text()
+    assert f"clients={clients['metadata']['name']}," in page  # which certificates must name
     assert stateful["spec"]["podManagementPolicy"] == "Parallel"
     (container,) = stateful["spec"]["template"]["spec"]["containers"]
     environment = {each["name"]: each["value"] for each in container["env"]}
     script = container["command"][-1].replace("exec comitia", "echo")
-    for id in (1, 2, 3):
+    script = script.replace("/tmp/tls", str(tmp_path))
+    for id in (1, 2, 3, 4):
         shell = ["sh", "-c", f"HOSTNAME=comitia-{id - 1}; {script}"]
         words = subprocess.run(shell, capture_output=True, text=True, check=True).stdout.split()
         check_command(list(words))
-        assert words == ["serve", "--id", str(id), "--tls", f"/certs/n{id}"]
-        assert check_node(environment, id).advertised_peer().host == f"comitia-{id - 1}.comitia"
+        at = f"comitia-{id - 1}.comitia:7101"
+        assert words == ["serve", "--id", str(id), "--tls", str(tmp_path), "--advertise", at]
+        assert (tmp_path / "tls.key").readlink() == Path(f"/certs/n{id}.key")
+        members = check_node(environment | {"COMITIA_ADVERTISE": at}, id).initial_members()
+        assert id == 4 or str(members[id]) == at
+
+
+def test_a_pod_stays_a_member_until_the_name_of_the_last_one_has_left_all_caches() -> None:
+    *_, stateful = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    pod = stateful["spec"]["template"]["spec"]
+    program, seconds = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+    assert program == "sleep" and 30 < int(seconds) <= pod["terminationGracePeriodSeconds"] - 30
 
 
 def test_every_file_carries_every_service() -> None:
