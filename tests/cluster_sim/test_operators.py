@@ -7,6 +7,7 @@ from typing import NamedTuple
 import pytest
 
 from comitia import protocols
+from comitia.cluster_sim.operators.drawing import Round, Site
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan
 from comitia.cluster_sim.run import run, run_checked
 from comitia.node.transport.links import PeerLinks
@@ -96,6 +97,15 @@ def test_random_seeds_find_a_released_fault(defect: Defect, monkeypatch) -> None
             print(seed)
             return
     pytest.fail(f"{defect}: survived {SEEDS} seeds")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("site", [Site(cache_s=2), Site(has_older_command=True)], ids=str)
+def test_a_cluster_with_a_replaced_disk_survives_a_taken_name_and_a_lost_machine(site) -> None:
+    rounds = Round("lost-disk", 0), Round("lost-machine", 1), Round("newcomer", 0)
+    result = run(protocols.load("raft"), plan_of(4)._replace(rounds=rounds, site=site))
+    assert result.violation is None
+    assert {"operators.id-handed-out", "operators.taken-name"} <= result.marks.keys()
 
 
 @pytest.mark.slow

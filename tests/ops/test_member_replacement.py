@@ -199,3 +199,22 @@ def test_repeating_the_replacement_of_a_learner_makes_no_voter(nodes):
     replace("n2")
     assert "nothing to do: n4 is a learner" in replace("n2")
     assert nodes.members == Members.of((1, 3), (4,))
+
+
+def test_a_machine_keeps_its_name_through_two_replacements_and_their_repetitions(nodes):
+    nodes.answering[1] = {"handed_out": ()}
+    for id in (2_001_000, 2_002_000):
+        nodes.answering.pop(id - 1000, None)
+        nodes.answering[2], nodes.machine[2] = {"outside": EMPTY}, 2
+        for said in (replace("n2"), replace("n2")):
+            assert said.endswith("a new disk has taken the place of n2\n") and "000" not in said
+        assert nodes.members == Members.of((1, 3, id))
+        nodes.answering[1] = {"handed_out": (id,)}
+
+
+def test_a_newcomer_with_the_name_of_a_sound_member_does_not_replace_it(nodes, monkeypatch):
+    nodes.answering[2] = {}
+    newcomer = msgspec.structs.replace(nodes.status(2), outside=EMPTY, address="host9:7101")
+    monkeypatch.setattr(member_replacement, "status_of", lambda at: newcomer)
+    assert "n2 has its disk and takes part" in replace("n2 --http host9:7201", code=1)
+    assert nodes.members == Members.of((1, 2, 3))

@@ -8,6 +8,7 @@ import pytest
 from comitia.kernel import QuorumRule
 from comitia.kernel.admission import Admission, Disk, DiskIdentity, Introduction
 from comitia.node.admin.status import NodeStatus, PeerStatus
+from comitia.node.member_names import name_number
 from comitia.ops import admin_requests
 from comitia.ops.cluster_health import assess_health
 from comitia.system.remedy import AdvisedError, Step, remedy
@@ -92,3 +93,66 @@ def test_a_refusal_keeps_its_remedies_on_the_way_to_the_operator(monkeypatch):
         "n2 is gone; to go on: start a new node as n4, with the present members in `members`; "
         "then comitia members replace n2 --with n4"
     )
+
+
+SECOND, THIRD = 2_001_000, 2_002_000
+MISDIRECTED = "n{} is not at its address: n2 answers there; correct it"
+
+
+def health_with(voters, learners=(), troubles=(), answering=(), **fields):
+    """`answering` has the fields of further nodes; the number in its name gives each its host."""
+    troubles, members = dict(troubles), (*voters, *learners)
+
+    def status(id: int, **own) -> NodeStatus:
+        peers = [
+            PeerStatus(
+                node=other, address=f"host{name_number(other)}:7101", http=None,
+                connected=other not in troubles, refused=troubles.get(other), rtt_ms=1, dropped=0,
+                wrong_address=troubles.get(other),
+            )
+            for other in members if other != id
+        ]  # fmt: skip
+        common = {"voters": voters, "learners": learners, "cluster_id": "c", **fields}
+        return NodeStatus(
+            cluster="comitia", node=id, version="", role="", epoch=1, leader=1, last=0, led=True,
+            committed=0, applied=0, snapshot=0, facts={}, doors={}, protocol="raft", tolerates=1,
+            peers=peers, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0, now_ms=0,
+            troubles={f"n{n}": why for n, why in troubles.items()},
+            address=f"host{name_number(id)}:7101", **common | own,
+        )  # fmt: skip
+
+    found = {id: status(id) for id in members if id not in troubles}
+    return assess_health(found | {id: status(id, **own) for id, own in dict(answering).items()}, {})
+
+
+EMPTY_N2 = {2: {"outside": refusal_of_empty(2), "cluster_id": "", "voters": (), "learners": ()}}
+
+
+@pytest.mark.parametrize("reserved", [(), (THIRD,)])
+def test_a_second_lost_disk_has_one_note_and_one_remedy_under_the_machines_name(reserved):
+    troubles = {id: MISDIRECTED.format(id) for id in (SECOND, *reserved)}
+    found = health_with((1, 3, SECOND), reserved, troubles, EMPTY_N2)
+    assert found.notes == ["n2 runs on another disk than the one with its votes"]
+    assert [each.steps for each in found.remedies] == [(replace(2),)]
+    assert found.machines([1, 2, 3], troubles) == {1, 2, 3}
+
+
+@pytest.mark.parametrize("answering", [{}, {2: {"outside": "n2 was removed"}}])
+def test_a_machine_that_is_back_on_its_first_disk_must_start_empty(answering):
+    found = health_with((1, 3, SECOND), (), {SECOND: MISDIRECTED.format(SECOND)}, answering)
+    assert [each.steps for each in found.remedies] == [(Step("start empty", 2), replace(2))]
+
+
+def test_an_unused_id_is_removed_and_not_the_sound_member_of_that_name():
+    found = health_with((1, 2, 3), (SECOND,), {SECOND: MISDIRECTED.format(SECOND)})
+    assert [each.steps for each in found.remedies] == [(Step("members remove", SECOND),)]
+
+
+@pytest.mark.parametrize(
+    ("number", "advice"), [(2, "start it as n5"), (4, "comitia members replace n4")]
+)
+def test_a_newcomer_with_a_taken_name_gets_a_note_and_the_cluster_stays_healthy(number, advice):
+    found = health_with((1, 3, SECOND), taken_ids={"new:7101": number}, free=5)
+    (note,) = found.notes
+    assert "the new node at new:7101" in note and advice in note
+    assert found.verdict == "HEALTHY" and not found.remedies

@@ -400,11 +400,14 @@ def _taken_names(
 ) -> Iterator[str]:
     """Yield a warning for each new node that has the name of a present or former member."""
     newcomers = {at: id for status in found.values() for at, id in status.taken_ids.items()}
+    members = {*reference.voters, *reference.learners}
     for at, id in sorted(newcomers.items()):
         member = reference.member_called(id)
         if member in advice.lost or (id in found and found[id].address == at):
             continue  # it has a remedy or a note already
-        if member in (*reference.voters, *reference.learners):
+        if member in members or any(
+            found[each].instead_of == id for each in members & found.keys()
+        ):
             yield (
                 f"the new node at {at} is refused, because another machine is n{id}: start it as "
                 f"n{advice.free}, with an empty data directory"

@@ -21,6 +21,7 @@ from comitia.node.tls import certificates
 from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.node.tls.certificates import CertificateError, Certificates
 from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.handshake import WIRE, Handshake
 from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
@@ -145,6 +146,26 @@ def test_a_peer_is_who_its_certificate_says(tmp_path: Path) -> None:
             await each.close()
 
     asyncio.run(play())
+
+
+@pytest.mark.parametrize(
+    ("configured", "claimed", "accepted"),
+    [
+        ((1, 2), 2_001_000, True),
+        ((1, 2_001_000), 2_001_000, True),
+        ((1, 2), 3_001_000, False),
+        ((1, 4), 4, True),
+        ((1, 2, 4), 4, False),
+        ((1, 4), 1, False),
+    ],
+)
+def test_the_certificate_of_n2_is_valid_for_its_later_ids(tmp_path, configured, claimed, accepted):
+    at = Address("127.0.0.1", 9)
+    book = AddressBook(tmp_path / "book", [AddressEntry(id, at) for id in configured])
+    own = AddressEntry(claimed, at, listed=2)
+    hello = Handshake(WIRE, Identity("one", claimed, "raft", 1), 5, b"", (own,))
+    error = PeerLinks(Identity("one", 5, "raft", 1), book).certificate_error(2, hello)
+    assert (error is None) == accepted
 
 
 @pytest.mark.parametrize("days", [-400, 3])

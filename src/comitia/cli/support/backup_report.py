@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from comitia.node.member_names import with_names
+
 if TYPE_CHECKING:
     from comitia.ops.backup import BackupSummary
     from comitia.ops.restore import NewCluster
@@ -25,7 +27,7 @@ def print_summary(summary: BackupSummary, output: str, **more: Any) -> None:
     if output == "json":
         click.echo(msgspec.json.encode(msgspec.to_builtins(summary) | more))
     else:
-        click.echo("\n".join(summary.lines()))
+        click.echo(with_names("\n".join(summary.lines())))
 
 
 def print_plan(

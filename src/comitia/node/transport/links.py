@@ -501,8 +501,9 @@ class PeerLinks:
             return False
         if is_handed_out(peer):
             return name_number(peer) == certified_id
-        # An older version has chosen the ID.  Two IDs in one configuration are two machines.
-        return not (self.book.configures(peer) and self.book.configures(certified_id))
+        # An older version has chosen a greater ID.  Two IDs in one configuration are two machines.
+        is_listed_anew = peer > certified_id and not self.book.configures(certified_id)
+        return is_listed_anew or not self.book.configures(peer)
 
     def check_hello(self, src: NodeId, hello: Handshake) -> str | None:
         existing = self._inbound.get(src)

@@ -12,6 +12,7 @@ from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.object_loader import protocol_named, replicated_class
 from comitia.cli.support.renamed_option import RenamedOption
+from comitia.node.member_names import with_names
 
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")
@@ -75,7 +76,7 @@ def command(
     scratch = data.absolute().parent
     load_class = partial(replicated_class, object_class, data=folders[0])
     with read_surviving_data(folders, scratch, protocol_named, load_class, without) as surviving:
-        click.echo("\n".join(surviving.lines()))
+        click.echo(with_names("\n".join(surviving.lines())))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)
         protocol, embedded = surviving.protocol, surviving.embedded
         new = new_cluster(cluster or old, protocol, size, data, embedded=embedded)
