@@ -9,7 +9,12 @@ from programs import release
 
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
-from comitia.embedded.serialization import CallerSerializer, SchemaUsage, Serializer
+from comitia.embedded.serialization import (
+    CallerSerializer,
+    ContentSerializer,
+    SchemaUsage,
+    Serializer,
+)
 
 pytest.importorskip("pydantic")
 
@@ -210,3 +215,42 @@ def test_a_member_proposes_no_call_with_a_field_that_it_lacks_itself(program):
     machine = ObjectMachine(program(IRREGULAR).App())
     with pytest.raises(NotExecuted, match="no field 'count'"):
         machine.to_log_command(command, 0, 1, SchemaUsage())
+
+
+def test_a_class_with_its_own_state_gets_that_very_state(reopened):
+    text = """
+class Table:
+    def __getstate__(self):
+        return self.rows
+    def __setstate__(self, rows):
+        self.rows = rows
+table = Table()
+table.rows = collections.OrderedDict(__dict__={})
+value = table, table.rows
+"""
+    table, rows = reopened(text)
+    assert table.rows is rows
+
+
+def test_a_former_field_that_comes_back_through_setstate_is_refused(reopened):
+    text = """
+@dataclass
+class Order:
+    item: str
+    def __getstate__(self):
+        return 1, vars(self)
+    def __setstate__(self, state):
+        vars(self).update(state[1])
+value = Order("chair")
+"""
+    assert reopened(text, ADD).count == 1
+    with pytest.raises(LookupError, match="no field 'item'"):
+        reopened(text, RENAME)
+
+
+def test_a_cached_hash_is_neither_compared_nor_missed(program):
+    pytest.importorskip("attrs")
+    app = program("import attrs\n@attrs.frozen(cache_hash=True)\nclass Key:\n    name: str")
+    key, serializer, contents = app.Key("a"), Serializer(app.App), ContentSerializer(app.App).pack
+    hashed, copy = hash(key), serializer.unpack(serializer.pack(key))
+    assert contents(copy) == contents(key) and hash(copy) == hashed

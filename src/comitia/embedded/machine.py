@@ -670,7 +670,9 @@ class ObjectMachine:
             with gc.paused():  # the collector would examine all objects again and again
                 instance = self.unpack_object(b"".join(rest), head.is_released)
         except (msgspec.MsgspecError, *UNREADABLE) as error:
-            raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error
+            raise DecodeError(
+                f"the stored {self.kind.__qualname__} cannot be read: {error}"
+            ) from error
         self.object, self.feature_level = instance, feature_level
         self._enter_version(head.level, head.shape)
         self.time_ms, self._number = head.time_ms, head.number

@@ -36,13 +36,18 @@ class Default(NamedTuple):
     def is_constant(self) -> bool:
         """Whether all members get the same value, as from `list` or `lambda: defaultdict(int)`."""
         factory = typing.get_origin(self.factory) or self.factory
-        if not isinstance(factory, types.FunctionType):
-            return factory is None or factory in _CONSTANT_FACTORIES
-        code, scope = factory.__code__, factory.__builtins__ | factory.__globals__
-        has_inner_code = any(isinstance(each, types.CodeType) for each in code.co_consts)
-        if code.co_argcount or code.co_freevars or has_inner_code:
-            return False
-        return all(any(scope.get(name) is f for f in _CONSTANT_FACTORIES) for name in code.co_names)
+        if isinstance(factory, types.FunctionType):
+            return _returns_constant(factory)
+        return factory is None or factory in _CONSTANT_FACTORIES
+
+
+@cache
+def _returns_constant(function: types.FunctionType) -> bool:
+    code, scope = function.__code__, function.__builtins__ | function.__globals__
+    has_inner_code = any(isinstance(each, types.CodeType) for each in code.co_consts)
+    if code.co_argcount or code.co_freevars or has_inner_code:
+        return False
+    return all(any(scope.get(name) is f for f in _CONSTANT_FACTORIES) for name in code.co_names)
 
 
 @cache

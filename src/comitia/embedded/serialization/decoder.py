@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Generator, Iterator, Sequence
-from functools import partial
+from functools import cache, partial
 from types import GeneratorType, NoneType
 from typing import Any
 
@@ -49,6 +49,8 @@ from comitia.embedded.serialization.reduction import (
 from comitia.embedded.serialization.value_types import STANDARD_MODULES
 
 Node = list[Any]
+Path = Callable[[Node], Any]
+"""Reads the `MADE` nodes of one class."""
 Builder = Generator[Sequence[Any], list[Any], Any]
 """Builds one value: it yields lists of nodes, receives their values, and returns the result."""
 
@@ -72,9 +74,7 @@ class _Decoder:
         self._refs = repair.values
         self._shapes: list[tuple[Any, list[str], RecordReader | None]] = []
         """Each class with its attributes, and with a reader unless they fit it as they are."""
-        self._readers: dict[str, RecordReader] = {}
-        self._fast_paths: dict[str, Callable[[Node], Any]] = {}
-        """By the name of a class whose first instance has passed all checks."""
+        self._paths: dict[str, Path] = {}  # by the name of a class
         self._pieces: dict[int, Any] | None = None
 
     def run(self, root: Node) -> Any:
@@ -92,7 +92,7 @@ class _Decoder:
                 values.append(value)
             else:
                 if builder is None:
-                    self._fast_paths.clear()  # they refer to this decoder, which holds all values
+                    self._paths.clear()  # they refer to this decoder, which holds all values
                     return values[0]
             try:
                 nodes, values = iter(builder.send(values)), []
@@ -218,14 +218,40 @@ class _Decoder:
         return made
 
     def _made(self, node: Node) -> Any:
-        if (fast_path := self._fast_paths.get(node[2])) is not None:
-            return fast_path(node)
-        return self._build(*node[1:])
+        return (self._paths.get(node[2]) or self._path(node))(node)
 
-    def _atom(self, kind: Any, node: Node) -> Any:
+    def _path(self, node: Node) -> Path:
+        """Choose how to read the instances of the class whose first one is `node`."""
+        way, name, note = node[1], node[2], node[6] if len(node) == 7 else None
+        if self._usage is not None:
+            self._usage.names.add((name,))
+        path: Path = self._converted
+        if way != CONVERTED:
+            kind: Any = self._classes.named(name)
+            reader = RecordReader(name, kind, self._classes, self._usage)
+            if way == NEW and note and type(note) is bytes:
+                reader.declare(_declared(note))
+            path = partial(self._build, reader)
+            if kind.__module__ in STANDARD_MODULES and is_atom(kind):
+                path = partial(self._atom, kind, path) if self._classes.may_call(kind) else path
+            elif way == CALL and issubclass(kind, enum.Enum):
+                path = partial(self._member, reader, path)
+            elif reader.is_unchanged and is_model(kind):
+                path = self._model_path(kind, path)
+        self._paths[name] = path
+        return path
+
+    def _member(self, reader: RecordReader, general: Path, node: Node) -> Any:
+        """A fast path for a member of an enum whose value is a scalar."""
+        if len(node) != 7 or type(node[3][1][0]) is list:
+            return general(node)
+        self._refs += (member := reader.member(node[6].decode())), None
+        return member
+
+    def _atom(self, kind: Any, general: Path, node: Node) -> Any:
         """A fast path for dates, decimals and the like."""
         if len(node) > 4 or node[1] != CALL or node[3][0] != LIST:
-            return self._build(*node[1:])
+            return general(node)
         match arguments := node[3][1]:
             case [only] if type(only) is not list:
                 made = kind(only)
@@ -244,18 +270,18 @@ class _Decoder:
         made = self._refs[place] = kind(*(yield arguments))
         return made
 
-    def _model_path(self, kind: Any) -> Callable[[Node], Any]:
+    def _model_path(self, kind: Any, general: Path) -> Path:
         """Return a fast path for what `Encoder._model` has written of an unchanged class."""
-        names, refs, build, new = [*fields(kind)], self._refs, self._build, object.__new__
-        set_extra, set_private, set_assigned = (getattr(kind, at).__set__ for at in MODEL_STATE[:3])
+        names, refs, new = [*fields(kind)], self._refs, object.__new__
+        set_extra, set_private, set_assigned = _model_setters(kind)
 
         def read(node: Node) -> Any:
-            if len(node) != 5 or node[4] is None or node[4][1] != MODEL_STATE:
-                return build(*node[1:])
+            if len(node) < 5 or node[4] is None or node[4][1] != MODEL_STATE:
+                return general(node)
             _, _, (_, assigned), attributes = node[4][2]
             is_flat = attributes[0] == MAP
             if ([*attributes[1]] if is_flat else attributes[1]) != names:
-                return build(*node[1:])
+                return general(node)
             made = new(kind)
             set_extra(made, None)
             set_private(made, None)
@@ -272,27 +298,25 @@ class _Decoder:
 
         return read
 
-    def _build(
-        self,
-        way: int,
-        name: str,
-        arguments: Any,
-        state: Any = None,
-        items: Any = None,
-        pairs: Any = None,
-    ) -> Builder:
-        place, has_names = len(self._refs), pairs == b""
-        reader = None if way == CONVERTED else self._reader(name, way, pairs)
+    def _arguments(self, node: Node) -> Builder:
+        """Number the instance, and read the arguments of its constructor."""
         self._refs.append(_UNBUILT)
-        if arguments[0] == LIST:  # nothing else refers to this list
-            self._refs.append(None)
-            arguments = yield arguments[1]
-        else:
-            (arguments,) = yield [arguments]
-        if reader is None:
-            made = self._refs[place] = self._converted(name, arguments)
-            self._repair.on_constructed(made, arguments)
-            return made
+        if node[0] != LIST:
+            return (yield [node])[0]
+        self._refs.append(None)  # nothing else refers to this list
+        return (yield node[1]) if list in map(type, node[1]) else node[1]
+
+    def _converted(self, node: Node) -> Builder:
+        place, load = len(self._refs), self._classes.types.converter_named(node[2]).load
+        arguments = yield from self._arguments(node[3])
+        made = self._refs[place] = load(*arguments)
+        self._repair.on_constructed(made, arguments)
+        return made
+
+    def _build(self, reader: RecordReader, node: Node) -> Builder:
+        _, way, name, arguments, state, items, pairs = (*node, None, None, None)[:7]
+        place, has_names = len(self._refs), pairs == b""
+        arguments = yield from self._arguments(arguments)
         if way == CALL and pairs and type(pairs) is bytes:
             made = self._refs[place] = reader.member(pairs.decode())
             return made
@@ -304,7 +328,8 @@ class _Decoder:
             made = self._construct(reader, way, name, arguments)
         if made is not None:
             self._refs[place] = made
-            self._repair.on_constructed(made, arguments)
+            if arguments:
+                self._repair.on_constructed(made, arguments)
         (state,) = [None] if state is None else (yield [state])
         if has_fields_in_arguments:
             if state is not None:  # a subclass of a named tuple may have attributes too
@@ -326,23 +351,6 @@ class _Decoder:
                 self._repair.fill(made, [key for key, _ in pairs], [value for _, value in pairs])
         return made
 
-    def _reader(self, name: str, way: int, note: Any) -> RecordReader:
-        if (reader := self._readers.get(name)) is None:
-            kind = self._classes.named(name)
-            reader = self._readers[name] = RecordReader(name, kind, self._classes, self._usage)
-            if self._usage is not None:
-                self._usage.names.add((name,))
-        if way == NEW and note and type(note) is bytes:
-            reader.declare(_declared(note))
-            if is_model(reader.kind) and not reader.is_reordered:
-                self._fast_paths[name] = self._model_path(reader.kind)
-        return reader
-
-    def _converted(self, name: str, arguments: Any) -> Any:
-        if self._usage is not None:
-            self._usage.names.add((name,))
-        return self._classes.types.converter_named(name).load(*arguments)
-
     def _construct(self, reader: RecordReader, way: int, name: str, arguments: Any) -> Any:
         kind = reader.kind
         if way == NEW and issubclass(kind, BaseException):
@@ -352,9 +360,7 @@ class _Decoder:
         if not self._classes.may_call(kind):
             raise LookupError(f"{kind.__qualname__} is no class of values")
         made = kind(*arguments)
-        if is_atom(kind) and kind.__module__ in STANDARD_MODULES:
-            self._fast_paths[name] = partial(self._atom, kind)
-        elif self._usage is not None and isinstance(made, enum.Enum):
+        if self._usage is not None and isinstance(made, enum.Enum):
             self._usage.names.add((name, made.name or ""))
         return made
 
@@ -363,7 +369,8 @@ class _Decoder:
         if names is None and not isinstance(row, dict):
             return reader.from_attributes(made, fields_by_position(reader.kind, row))
         stored = row if names is None else dict(zip(self._names(names), row, strict=True))
-        reader.declare(stored)
+        if not reader.is_declared:
+            reader.declare(stored)
         return reader.from_attributes(made, stored)
 
     def _names(self, encoded: list[Any]) -> Sequence[str]:
@@ -377,6 +384,11 @@ class _Decoder:
     def _register_names(self, encoded: list[Any], names: Sequence[str]) -> None:
         if encoded[0] != REF:
             self._refs += [names] * NOTE_PLACES
+
+
+@cache
+def _model_setters(kind: Any) -> list[Callable[[Any, Any], None]]:
+    return [getattr(kind, slot).__set__ for slot in MODEL_STATE[:3]]
 
 
 def _declared(declaration: bytes) -> list[str]:

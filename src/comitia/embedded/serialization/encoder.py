@@ -316,17 +316,9 @@ class Encoder:
         if self._declares and (names or not fields(kind)):
             is_regular = not fields(kind) or names == tuple(fields(kind))
             names = dict.fromkeys(names) | (
-                {} if is_regular else {names[0]: self._declaration(kind)}
+                {} if is_regular else {names[0]: _declaration(kind, *self._omitted(kind))}
             )
         return SHAPE, name, names, self._each([*attributes.values()])
-
-    def _declaration(self, kind: Any) -> bytes | None:
-        """Return the names of the fields of `kind`, or else of its slots."""
-        omitted = self._omitted(kind)
-        names = (
-            name for name in declared(kind) or declared_attributes(kind) if name not in omitted
-        )
-        return SEPARATOR.join(names).encode() or None
 
     def _call(self, value: Any, name: str) -> Any:
         self._held.append(None)
@@ -344,8 +336,7 @@ class Encoder:
         own, assigned = value.__dict__, value.__pydantic_fields_set__
         places, held = self.places, self._held
         if (
-            type(value) not in self._declared
-            or value.__pydantic_extra__ is not None
+            value.__pydantic_extra__ is not None
             or value.__pydantic_private__ is not None
             or id(own) in places
             or id(assigned) in places
@@ -359,7 +350,9 @@ class Encoder:
             attributes = DICT, [*own], []
             self._pending.append((iter(own.values()), attributes[2], self._level + 2))
         state = DICT, MODEL_STATE, (None, None, (SET, sorted(assigned)), attributes)
-        return MADE, NEW, name, (LIST, ()), state
+        if type(value) in self._declared:
+            return MADE, NEW, name, (LIST, ()), state
+        return MADE, NEW, name, (LIST, ()), state, None, self._note(value, NEW)
 
     def _made(self, value: Any, name: str) -> Any:
         """Encode how to construct `value`, its class, arguments, state, items and pairs."""
@@ -377,14 +370,16 @@ class Encoder:
         elif state is not None and fields(kind):
             state = self._kept_state(value, state)
         parts: list[Any] = [arguments if isinstance(arguments, dict) else list(arguments)]
-        if not (names or items or pairs) and (note := self._note(value, way)):
-            parts += state, None, note
-        elif state is not None or items or pairs or names:
-            parts.append(state)
+        note = None if names or items or pairs else self._note(value, way)
+        noted = (None, note) if note else ()
+        if state is not None or items or pairs or names:
+            parts += state, *noted
         elif way != NAMED and self._are_flat(parts[0]):  # a fast path, as for dates and decimals
             self._held.append(None)
             self._count(len(parts[0]), parts[0])
-            return MADE, way, name, (LIST, parts[0])
+            return MADE, way, name, (LIST, parts[0]), *(noted and (None, *noted))
+        elif noted:
+            parts += None, *noted
         if not names and (items or pairs):
             parts += list(items or ()), list(pairs or ())
         self._count(0, parts)
@@ -401,7 +396,7 @@ class Encoder:
         if isinstance(value, enum.Enum):
             return _member_name(value).encode() if way == CALL else None
         self._declared.add(kind)
-        return self._declaration(kind) if way == NEW else None
+        return _declaration(kind, *self._omitted(kind)) if way == NEW else None
 
     def _must_sort(self, elements: Collection[Any]) -> bool:
         """The order of integers depends on the history of their set, but on no hash seed."""
@@ -439,7 +434,9 @@ class Encoder:
 
     def _omitted(self, kind: Any) -> Collection[str]:
         """Return the fields of `kind` that the argument `without` of `Serializer.pack` names."""
-        name = self._classes.name(kind) if self._without else ""
+        if not self._without:
+            return ()
+        name = self._classes.name(kind)
         return [field for owner, field in self._without if owner == name and field in fields(kind)]
 
     def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
@@ -484,6 +481,13 @@ class EntryCounter(Encoder):
             raise
         except Exception:  # noqa: BLE001 - the caller has such an error already
             return None
+
+
+@cache
+def _declaration(kind: Any, *omitted: str) -> bytes | None:
+    """Return the names of the fields of `kind`, or else of its slots."""
+    names = (name for name in declared(kind) or declared_attributes(kind) if name not in omitted)
+    return SEPARATOR.join(names).encode() or None
 
 
 def _member_name(member: enum.Enum) -> str:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import enum
 import operator
 from collections.abc import Collection
-from functools import reduce
+from functools import cache, reduce
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
 
@@ -23,6 +23,9 @@ from comitia.embedded.serialization.layout import Classes, SchemaUsage
 from comitia.embedded.serialization.reduction import declared, has_own_state, is_model, is_row
 
 Attributes = dict[str, Any]
+_MODEL_KEYS = frozenset({"__pydantic_fields_set__", "__fields_set__"})
+"""The state of a model of pydantic 2 or 1 has one of them."""
+_CACHED_HASH = "_attrs_cached_hash"
 KEEP_NAME = "if the class was renamed or moved, keep its old name in its old module: Old = New"
 
 
@@ -35,23 +38,23 @@ class RecordReader:
         self._former: frozenset[str] | None = None
         self.differs = False
         """Whether the class is known to have had other fields."""
-        self.is_reordered = False
-        """Whether it is known to have had other fields, or these in another order."""
+        self.is_declared = self.is_unchanged = False
+        """Whether `declare` has been called, and whether with the present fields in their order."""
 
     def declare(self, former: Collection[str]) -> None:
         """Say which fields the class had when its instances were stored."""
         kind, classes = self.kind, self._classes
         if self._usage is not None:
             self._usage.names.add((self._name, *former))
-        has_lost_fields = self._fields and declared(kind).keys() < set(former)
+        self.is_declared = True
         if (
             classes.declares_fields
-            and not (has_lost_fields and classes.keeps_new_fields)
+            and not (classes.keeps_new_fields and declared(kind).keys() < set(former))
             and not (kind is classes.root and hasattr(kind, "upgrade"))  # which has the last word
         ):
             self._fields, self._former = declared(kind), frozenset(former)
             self.differs = self._former != self._fields.keys()
-            self.is_reordered = [*former] != [*self._fields]
+            self.is_unchanged = [*former] == [*self._fields]
 
     def blank(self) -> Any:
         """Return an instance without attributes, or None if the class must have them at once."""
@@ -79,8 +82,10 @@ class RecordReader:
     def from_state(self, made: Any, state: Any) -> Any:
         """Like `from_attributes`, for the `state` that `__reduce_ex__` has returned."""
         kind = self.kind
-        if isinstance(state, dict) and isinstance(state.get("__dict__"), dict):  # of pydantic
-            if _is_pydantic(kind) and not (self.is_reordered and is_model(kind)):
+        if isinstance(state, dict) and not _MODEL_KEYS.isdisjoint(state):
+            if _is_pydantic(kind) and (
+                self.is_unchanged or self._former is None or not is_model(kind)
+            ):
                 made.__setstate__({**state, "__dict__": self._upgraded(state["__dict__"])})
                 return self.complete(made)
             parts = (state.get(f"__pydantic_{part}__") or {} for part in ("extra", "private"))
@@ -100,12 +105,14 @@ class RecordReader:
 
         `assigned` is the `model_fields_set` of a stored pydantic model.
         """
-        kind, given = self.kind, self._upgraded(stored)
-        assigned = given.keys() - (stored.keys() - (stored if assigned is None else assigned))
+        kind, fits = self.kind, self.is_unchanged and stored.keys() == self._fields.keys()
+        given = stored if fits else self._upgraded(stored)
+        if _is_pydantic(kind):  # what `__upgrade__` has added counts as set
+            assigned = given.keys() - (stored.keys() - (stored if assigned is None else assigned))
         if made is not None and has_own_state(kind):
             _set_state(made, _model_state(kind, given, assigned) if _is_pydantic(kind) else given)
             return self.complete(made)
-        if self.is_reordered or not self._fields.keys() <= given.keys():
+        if not fits and (self._former is not None or not self._fields.keys() <= given.keys()):
             given = self._with_defaults(given)
         if made is None and issubclass(kind, tuple):
             return kind.__new__(kind, *map(given.__getitem__, self._fields))
@@ -115,10 +122,15 @@ class RecordReader:
             made.__setstate__(_model_state(kind, given, assigned))
         else:
             _assign(made, given)
+            if hasattr(kind, _CACHED_HASH):
+                object.__setattr__(made, _CACHED_HASH, None)
         return made
 
     def complete(self, made: Any) -> Any:
         """Give `made`, which has restored its own state, the fields that it still lacks."""
+        for name in (self._former or set()) - self._fields.keys() if self._fields else ():
+            if name in getattr(made, "__dict__", ()):
+                raise self._no_field(name)
         for name in fields(self.kind):
             if not hasattr(made, name):
                 _assign(made, self._default(name, made))
@@ -142,11 +154,15 @@ class RecordReader:
             lacking = unknown if former is None else refused
             self._usage.unknown_fields.update((self._name, field) for field in lacking)
         elif refused:
-            raise LookupError(
-                f"{kind.__qualname__} has no field {min(refused)!r}; if it was renamed or "
-                f"removed, let {kind.__qualname__}.__upgrade__ say what becomes of it"
-            )
-        return {field: value for field, value in given.items() if field not in refused}
+            raise self._no_field(min(refused))
+        return {name: given[name] for name in given if name not in refused} if refused else given
+
+    def _no_field(self, name: str) -> LookupError:
+        label = self.kind.__qualname__
+        return LookupError(
+            f"{label} has no field {name!r}; if it was renamed or removed, let {label}.__upgrade__ "
+            "say what becomes of it"
+        )
 
     def _convert(self, stored: Attributes) -> Attributes:
         """Call `__upgrade__`.
@@ -208,11 +224,13 @@ def is_read_by_name(kind: Any) -> bool:
     return isinstance(kind, type) and (bool(fields(kind)) or issubclass(kind, enum.Enum))
 
 
-def _is_pydantic(kind: type) -> bool:
+@cache
+def _is_pydantic(kind: Any) -> bool:
     return hasattr(kind, "__private_attributes__")
 
 
-def _has_slot(kind: type, name: str) -> bool:
+@cache
+def _has_slot(kind: Any, name: str) -> bool:
     return isinstance(getattr(kind, name, None), MemberDescriptorType)
 
 

@@ -171,9 +171,13 @@ def written_attributes(value: Any, classes: Classes, by_value: bool) -> dict[str
     kind: Any = type(value)
     own: dict[str, Any]
     if classes.for_comparison:
-        own = attributes_of(value)
         if is_model(kind):
-            own |= (value.__pydantic_extra__ or {}) | (value.__pydantic_private__ or {})
+            own = attributes_of(value) | (value.__pydantic_extra__ or {})
+            own |= value.__pydantic_private__ or {}
+        elif kind.__getstate__ is object.__getstate__ and not issubclass(kind, msgspec.Struct):
+            own = attributes_of(value)
+        else:  # a copy has only the fields
+            own = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
         own = {name: own[name] for name in sorted(own)}
     elif by_value and fields(kind):
         own = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
