@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import sys
+from pathlib import Path
 
 import pytest
 from programs import release
@@ -254,3 +256,18 @@ def test_a_cached_hash_is_neither_compared_nor_missed(program):
     key, serializer, contents = app.Key("a"), Serializer(app.App), ContentSerializer(app.App).pack
     hashed, copy = hash(key), serializer.unpack(serializer.pack(key))
     assert contents(copy) == contents(key) and hash(copy) == hashed
+
+
+def test_the_example_of_the_manual_reads_the_orders_of_its_predecessor(program):
+    page = (Path(__file__).parents[2] / "docs" / "values.md").read_text()
+    old = program("""
+Status = enum.Enum("Status", "PAID HELD")
+class Order(typing.NamedTuple):
+    number: int
+    status: Status
+    note: str
+""")
+    data = Serializer(old.App).pack(old.Order(7, old.Status.HELD, "fragile"))
+    new = program(re.search(r"# orders.py\n(.*?)```", page, re.S)[1])
+    one, other = (Serializer(new.App).unpack(data) for _ in "ab")
+    assert one == other == new.Purchase(7, new.Status.RESERVED, "fragile", one.id)
