@@ -2,59 +2,84 @@
 
 from __future__ import annotations
 
-from itertools import count
+from collections.abc import Callable
 from types import SimpleNamespace
 
 import pytest
 
 from comitia.clients.admin import STATUS_TIMEOUT_S
-from comitia.ops import membership
+from comitia.ops import conditional_change, membership
+from comitia.ops.cluster_status import ClusterUnreachable
+
+SLOTS_PER_S = 100
 
 
-def wait_for_learner(monkeypatch: pytest.MonkeyPatch, progressing: bool) -> None:
-    """Wait for a learner that has no slot for ten minutes, and then all."""
-    polls, clock = count(), SimpleNamespace(now_s=0.0)
+class Cluster:
+    """A leader that commits steadily, and the learner n4, in virtual time."""
 
-    def status(*args: object) -> tuple[SimpleNamespace, str]:
-        clock.now_s = min(next(polls), 600)
-        peer = SimpleNamespace(node=4, committed=9 * (clock.now_s == 600), progressing=progressing)
-        return SimpleNamespace(committed=9, learners=(4,), peers=[peer], troubles={}), ""
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now_s, self.poll_s, self.progressing = 0.0, 0.0, False
+        self.learner_waits_until_s = 0.0
+        self.answers: Callable[[], bool] = lambda: True
+        for module in (membership, conditional_change):
+            monkeypatch.setattr(module, "time", self)
+            monkeypatch.setattr(module, "find_coordinator", self._poll_all)
+        monkeypatch.setattr(membership, "status_if_leader", self._status)
 
-    fake_time = SimpleNamespace(monotonic=lambda: clock.now_s, sleep=lambda seconds: None)
-    monkeypatch.setattr(membership, "time", fake_time)
-    monkeypatch.setattr(membership, "find_coordinator", status)
-    monkeypatch.setattr(membership, "status_if_leader", lambda at: None)
-    membership.await_catch_up((), 4, lambda text: None)
+    def monotonic(self) -> float:
+        return self.now_s
+
+    def sleep(self, seconds: float) -> None:
+        self.now_s += seconds
+        assert self.now_s < 1000, "the command does not end"
+
+    def await_learner(self) -> None:
+        membership.await_catch_up((), 4, lambda text: None)
+
+    def _status(self, at: str) -> SimpleNamespace | None:
+        committed = int(SLOTS_PER_S * (1 + self.now_s))
+        copied = committed - 10 if self.now_s >= self.learner_waits_until_s else 0
+        peer = SimpleNamespace(node=4, committed=copied, progressing=self.progressing)
+        status = SimpleNamespace(committed=committed, learners=(4,), peers=[peer], troubles={})
+        return status if self.answers() else None
+
+    def _poll_all(self, *args: object) -> tuple[SimpleNamespace, str]:
+        self.sleep(self.poll_s)
+        if (status := self._status("")) is None:
+            raise ClusterUnreachable("no node answers")
+        return status, ""
 
 
-def test_a_learner_is_given_up_unless_its_snapshot_advances(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    wait_for_learner(monkeypatch, progressing=True)
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    return Cluster(monkeypatch)
+
+
+def test_a_learner_is_given_up_if_it_does_not_advance(cluster: Cluster) -> None:
+    cluster.learner_waits_until_s = 600
     with pytest.raises(membership.MembershipError, match="stopped catching up"):
-        wait_for_learner(monkeypatch, progressing=False)
+        cluster.await_learner()
 
 
-def test_a_learner_catches_up_with_a_busy_leader_while_another_machine_is_silent(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    clock = SimpleNamespace(now_s=0.0)
+def test_a_learner_is_awaited_while_its_snapshot_advances(cluster: Cluster) -> None:
+    cluster.learner_waits_until_s, cluster.progressing = 600, True
+    cluster.await_learner()
+    assert cluster.now_s >= 600
 
-    def sleep(seconds: float) -> None:
-        clock.now_s += seconds
-        assert clock.now_s < 600, "the learner never counts as caught up"
 
-    def status(at: str) -> SimpleNamespace:
-        committed = int(100 * clock.now_s)
-        peer = SimpleNamespace(node=4, committed=committed - 10, progressing=False)
-        return SimpleNamespace(committed=committed, learners=(4,), peers=[peer], troubles={})
+def test_a_learner_catches_up_while_another_machine_is_silent(cluster: Cluster) -> None:
+    cluster.poll_s = STATUS_TIMEOUT_S
+    cluster.await_learner()
+    assert cluster.now_s < 2 * STATUS_TIMEOUT_S
 
-    def poll_all(*args: object) -> tuple[SimpleNamespace, str]:
-        sleep(STATUS_TIMEOUT_S)
-        return status(""), ""
 
-    fake_time = SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep)
-    monkeypatch.setattr(membership, "time", fake_time)
-    monkeypatch.setattr(membership, "find_coordinator", poll_all)
-    monkeypatch.setattr(membership, "status_if_leader", status)
-    membership.await_catch_up((), 4, lambda text: None)
+def test_the_command_outlasts_a_restart_of_the_node_that_it_asks(cluster: Cluster) -> None:
+    cluster.learner_waits_until_s, cluster.answers = 10, lambda: not 1 < cluster.now_s < 10
+    cluster.await_learner()
+    assert cluster.now_s >= 10
+
+
+def test_the_command_ends_if_that_node_does_not_return(cluster: Cluster) -> None:
+    cluster.learner_waits_until_s, cluster.answers = 10, lambda: cluster.now_s < 1
+    with pytest.raises(ClusterUnreachable):
+        cluster.await_learner()

@@ -29,6 +29,7 @@ from comitia.ops.conditional_change import (
     POLL_S,
     accepted_risks,
     members_body,
+    poll_coordinator,
     request_configuration,
     warnings_for_older,
 )
@@ -371,7 +372,7 @@ def await_catch_up(
     nodes: tuple[str, ...], id: int, on_progress: OnProgress, leaving: int = 0
 ) -> None:
     """Wait until the learner `id` has caught up.  Raises OperationError if it stalls."""
-    status, at = find_coordinator(nodes, leaving)
+    status, at = _await_coordinator(nodes, leaving)
     target, round_began_s = status.committed, time.monotonic()
     previous, advanced_s, reported_s = -1, round_began_s, round_began_s
     while True:
@@ -401,7 +402,13 @@ def await_catch_up(
         time.sleep(POLL_S)
         # A poll of all nodes waits for a silent machine, which alone takes longer than `ROUND_S`.
         leader = status_if_leader(at)
-        status, at = (leader, at) if leader else find_coordinator(nodes, leaving)
+        status, at = (leader, at) if leader else _await_coordinator(nodes, leaving)
+
+
+def _await_coordinator(nodes: tuple[str, ...], leaving: int) -> tuple[NodeStatus, str]:
+    """Find the coordinator, even if `nodes` is the learner, which restarts to load a snapshot."""
+    found = next(poll_coordinator(nodes, STALLED_S, leaving), None)
+    return found or find_coordinator(nodes, leaving)
 
 
 def _commit_index(status: NodeStatus, id: int) -> int | None:
