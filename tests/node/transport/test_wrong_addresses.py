@@ -12,6 +12,7 @@ from comitia.node.admin.status import status
 from comitia.node.clocks import wall_ms
 from comitia.node.listen_addresses import announce
 from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.links import ALIVE_S
 from comitia.ops.cluster_health import assess_health
 from comitia.system.addresses import Address
 
@@ -65,13 +66,18 @@ def test_two_swapped_addresses_leave_nobody_behind_and_are_named(tmp_path):
     asyncio.run(life())
 
 
-def test_an_address_at_which_nobody_answers_is_named_while_its_node_runs(tmp_path):
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_an_address_at_which_nobody_answers_is_named_while_its_node_runs(tmp_path, loses_power):
     async def life():
         cluster, nowhere = Announcing(tmp_path), bound()
         wrong = Address(*nowhere.getsockname())
         cluster.lists = dict.fromkeys((1, 2, 3), cluster.addresses | {3: wrong})
         await cluster.start_all()
         await eventually(lambda: f"n1 dials {wrong} in vain, although n3 runs" in cluster.notes())
+        if loses_power:  # n1 never learns that the connection from n3 has ended
+            half_open = cluster.hosts[1].links._inbound[3]
+            half_open.transport.pause_reading()
+            half_open.last_received_s -= ALIVE_S
         await cluster.stop(3)
         await eventually(lambda: "dials" not in cluster.notes())
         await cluster.stop_all()

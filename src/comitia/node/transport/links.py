@@ -326,8 +326,13 @@ class PeerLinks:
     def wrong_address(self, peer: NodeId) -> str | None:
         """Return advice, a sentence without its subject, if this node dials `peer` amiss."""
         addresses = self.book.addresses(peer, self._owner.is_member)
-        is_one_way = peer in self._inbound and peer not in self.connected
+        is_one_way = self._is_heard(peer) and peer not in self.connected
         return self._dial_results.wrong_address(peer, addresses, is_one_way)
+
+    def _is_heard(self, peer: NodeId) -> bool:
+        """Return whether `peer` still sends.  A machine that loses power closes no connection."""
+        inbound, now_s = self._inbound.get(peer), asyncio.get_running_loop().time()
+        return inbound is not None and now_s - inbound.last_received_s < ALIVE_S
 
     def _dial_everyone(self) -> None:
         for entry in self.book.entries:
