@@ -15,6 +15,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from shop_refactorings import REFACTORINGS
 from timeouts import wait
 
 from comitia.ops.local_cluster import Ports
@@ -220,6 +221,46 @@ def release(version):
     return re.sub("|".join(map(re.escape, changes)), lambda old: changes[old[0]], SECOND_SHOP)
 
 
+class Writers:
+    """Puts invoices to all machines, and remembers those that were acknowledged."""
+
+    def __init__(self, machines):
+        self._acknowledged, self._done = {machine: {} for machine in machines}, threading.Event()
+        self._threads = [threading.Thread(target=self._write, args=[each]) for each in machines]
+
+    def __enter__(self):
+        for thread in self._threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *error):
+        self._done.set()
+        for thread in self._threads:
+            thread.join()
+
+    def _write(self, machine):
+        for order in (f"{machine.number}-{count}" for count in itertools.count()):
+            if self._done.wait(0.05):
+                return
+            if (gross := machine.ask(f"/invoices/{order}?net=100", "PUT")) is not None:
+                self._acknowledged[machine][order] = gross
+
+    def wait_for(self, machine, tax):
+        """Wait until `machine` has acknowledged five more invoices with `tax`."""
+        own = self._acknowledged[machine]
+        count = len(own)
+        wait(lambda: [*own.values()][count:].count(100 + tax) >= 5, "writes", PATIENCE_S)
+
+    def check(self, machine):
+        """Return the number of acknowledged invoices; `machine` must have them all unchanged."""
+        promised = {
+            order: gross for each in self._acknowledged.values() for order, gross in [*each.items()]
+        }
+        stored = wait(lambda: machine.ask("/invoices"), "the invoices", PATIENCE_S)
+        assert {order: stored.get(order) for order in promised} == promised
+        return len(promised)
+
+
 @pytest.mark.campaign
 @pytest.mark.timeout(3000)
 def test_twenty_deploys_under_writes_keep_every_acknowledged_invoice(machines):
@@ -227,27 +268,7 @@ def test_twenty_deploys_under_writes_keep_every_acknowledged_invoice(machines):
     for machine in machines:
         machine.workers = 1
     set_up(machines)
-    acknowledged, done = {machine: {} for machine in machines}, threading.Event()
-
-    def write(machine):
-        for order in (f"{machine.number}-{count}" for count in itertools.count()):
-            if done.wait(0.05):
-                return
-            if (gross := machine.ask(f"/invoices/{order}?net=100", "PUT")) is not None:
-                acknowledged[machine][order] = gross
-
-    def check(machine):
-        promised = {
-            order: gross for each in acknowledged.values() for order, gross in [*each.items()]
-        }
-        stored = wait(lambda: machine.ask("/invoices"), "the invoices", PATIENCE_S)
-        assert {order: stored.get(order) for order in promised} == promised
-        return promised
-
-    writers = [threading.Thread(target=write, args=[machine]) for machine in machines]
-    for writer in writers:
-        writer.start()
-    try:
+    with Writers(machines) as writers:
         ends = itertools.product(([[each] for each in machines], [machines]), (9, 15))
         for version, (groups, number) in zip(range(2, 22), itertools.cycle(ends)):
             machines[0].workers = 2 if len(groups) == 1 else 1  # a start with workers is slow
@@ -258,15 +279,37 @@ def test_twenty_deploys_under_writes_keep_every_acknowledged_invoice(machines):
                 start_all(group, version - 1)
             for machine in machines:
                 machine.wait_for(version)
-                mine, tax = acknowledged[machine], 17 + 2 * version
-                wait(lambda m=mine, t=tax: [*m.values()].count(100 + t) >= 5, "writes", PATIENCE_S)
-                promised = check(machine)
-            print(f"version {version}: {len(promised)} acknowledged invoices are intact")
-    finally:
-        done.set()
-        for writer in writers:
-            writer.join()
+                writers.wait_for(machine, tax=17 + 2 * version)
+                count = writers.check(machine)
+            print(f"version {version}: {count} acknowledged invoices are intact")
     assert machines[0].run("comitia verify")
     for machine in machines:
-        check(machine)
+        writers.check(machine)
         assert not re.search("without a new version|differs|Traceback", machine.log), machine.log
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(3000)
+def test_ten_refactorings_under_writes_keep_every_invoice_and_one_is_taken_back(machines):
+    pytest.importorskip("pydantic")
+    for machine in machines:
+        machine.workers = 1
+    set_up(machines)
+    files, ends = {"shop": FIRST_SHOP, "main": MAIN, "models": ""}, itertools.cycle((9, 15))
+    with Writers(machines) as writers:
+        for step in REFACTORINGS:
+            files = step.applied_to(files)
+            for machine in machines:
+                for name in ("main", "models"):
+                    (machine.directory / f"{name}.py").write_text(files[name])
+                deploy(machine, files["shop"], signal.Signals(next(ends)))
+            for machine in machines:
+                assert machine.wait_for(step.version)["version"] == step.version
+                writers.wait_for(machine, step.tax)
+                count = writers.check(machine)
+            assert machines[0].run("comitia verify"), step.name
+            print(f"{step.name}: {count} acknowledged invoices are intact")
+    for machine in machines:
+        writers.check(machine)
+        alarms = "members differ|data damaged|another reply|replies do|Traceback"
+        assert not re.search(alarms, machine.log), machine.log
