@@ -1024,8 +1024,6 @@ NAMES: dict[str, str] = {
     "embedded.member.told": "embedded.member.caller_outcome",
     "embedded.mutation_check.FIRST": "embedded.mutation_check.ALWAYS_CHECKED",
     "embedded.mutation_check.Guard": "embedded.mutation_check.MutationCheck",
-    "embedded.mutation_check.LOOK_S": "embedded.mutation_check.POLL_S",
-    "embedded.mutation_check.PATIENCE_S": "embedded.mutation_check.FORK_TIMEOUT_S",
     "embedded.mutation_check.SHARE": "embedded.mutation_check.PAUSE_FACTOR",
     "embedded.mutation_check.SMALL": "embedded.mutation_check.MAX_INLINE_ENTRIES",
     "embedded.proxy.Again": "embedded.proxy.ReopenCall",

@@ -13,7 +13,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import date, timedelta
+from datetime import UTC, date, datetime
 from functools import partial
 from itertools import islice, takewhile
 from pathlib import PurePath
@@ -57,7 +57,7 @@ class ChanceWatch:
         if calls_left := self.calls_left.pop(body) - 1:
             self.calls_left[body] = calls_left
         found: dict[str, str] = {}
-        events, began_s, profiler = MAX_EVENTS, time.monotonic(), sys.getprofile()
+        events, began_s, profiler = MAX_EVENTS, time.time(), sys.getprofile()
         start = sys._getframe()
 
         def on_event(frame: FrameType, event: str, function: Any) -> None:
@@ -133,7 +133,7 @@ def _stamped_fields(roots: list[Any], began_s: float) -> Iterator[tuple[str, str
             pending += attributes.values()
             for name, factory in _factories(type(value)):
                 source = _source(factory.func if isinstance(factory, partial) else factory)
-                if "time." in source and _is_recent(attributes.get(name), factory(), began_s):
+                if began_s <= _seconds(attributes.get(name), source) <= time.time():
                     yield source, f"for the default of {type(value).__qualname__}.{name}"
 
 
@@ -145,10 +145,11 @@ def _factories(kind: Any) -> Iterator[tuple[str, Any]]:
     return ((name, field.default_factory) for name, field in fields.items())
 
 
-def _is_recent(stamp: Any, now: Any, began_s: float) -> bool:
-    """Return whether the clock that now reads `now` has read `stamp` after `began_s`."""
-    if type(stamp) is not type(now) or type(now) is date:
-        return False
-    age = now - stamp
-    age_s = age / {timedelta: timedelta(seconds=1), int: 1e9}.get(type(age), 1)
-    return bool(0 <= age_s <= time.monotonic() - began_s)
+def _seconds(value: Any, source: str) -> float:
+    """Return when the clock `source` has shown `value`; 0 if it never has, or is no clock."""
+    if isinstance(value, datetime) and source.startswith("datetime."):
+        zoned = value.replace(tzinfo=UTC) if source == "datetime.utcnow" else value
+        return zoned.timestamp() + 1e-6  # it has been rounded down
+    if isinstance(value, int | float) and source.startswith("time."):
+        return value / 1e9 if source == "time.time_ns" else value
+    return 0

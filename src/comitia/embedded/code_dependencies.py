@@ -189,6 +189,12 @@ class _Search:
 
         Unless `whole`, only those attributes of an object count whose names occur in the code.
         """
+        try:
+            return self._describe(value, depth, whole)
+        except Exception:  # noqa: BLE001 - a lazy proxy may raise anything
+            return ""
+
+    def _describe(self, value: Any, depth: int, whole: bool) -> str:
         kind = type(value)
         if kind is int:
             return hex(value)  # `repr` has a limit
@@ -198,9 +204,7 @@ class _Search:
             return ""
         if (key := (id(value), depth, whole)) not in self._described:  # values may form cycles
             inner = partial(self.describe, depth=depth + 1)
-            self._described[key] = "", value
-            with suppress(Exception):  # a lazy proxy may raise anything, and is not compared then
-                self._described[key] = self._describe_compound(value, inner, whole), value
+            self._described[key] = self._describe_compound(value, inner, whole), value
         return self._described[key][0]
 
     def _describe_compound(self, value: Any, inner: Describe, whole: bool) -> str:

@@ -240,6 +240,7 @@ class ObjectMachine:
         """Execute `commands` in order."""
         self.time_ms = max(self.time_ms, time_ms)
         replies: list[Reply] = []
+        changed = set()
         for command in commands:
             if command[0].startswith(FEATURE_LEVEL):
                 self.feature_level = max(self.feature_level, _feature_level_in(command[0]))
@@ -251,9 +252,11 @@ class ObjectMachine:
             if self.applied_index is not None and (told is not None or self.code.is_replaying):
                 self._check_reply(self.applied_index, command[0], reply)
             if command[0] != b"DO":
-                self.on_change(change_waiters.OBJECT)
+                changed.add(change_waiters.OBJECT)
             elif not self.renews(command):
-                self.on_change(change_waiters.LOCKS)
+                changed.add(change_waiters.LOCKS)
+        for topic in sorted(changed):
+            self.on_change(topic)
         if told is not None:
             told(replies)
         return replies
@@ -269,6 +272,8 @@ class ObjectMachine:
             self.code.on_other_reply(f"{self.kind.__qualname__}{word.decode()}", self.time_ms)
 
     def _execute(self, command: Command) -> Reply:
+        if command[0].startswith(b"."):
+            return self._execute_call(command)
         if command[0] == b"DO":
             return self.coordination.apply([command[1:]], self.time_ms)[0]
         if command[0] == b"LEVEL":
@@ -278,8 +283,9 @@ class ObjectMachine:
             self.checkpoint = Checkpoint(self._number)
         elif command[0] == OBJECT:
             apply_part(self, command, self._replay)
-        if not command[0].startswith(b"."):
-            return b""
+        return b""
+
+    def _execute_call(self, command: Command) -> Reply:
         if 0 < int(command[3]) < self.time_ms:
             return NOT_EXECUTED + b"the cluster did not answer in time"
         self.calls += 1
