@@ -1,16 +1,20 @@
 """The Kubernetes control plane runs on three members through leader kills and other faults.
 
 The members have TLS and a password, and the API server has a certificate, as in docs/etcd.md.
-It needs the programs of conda-forge's package kubernetes-server on the PATH.
+The same control plane then runs deploy/kubernetes.yaml through the steps of docs/kubernetes.md.
+It needs conda-forge's packages kubernetes-server and kubernetes-client on the PATH.
 """
 
 from __future__ import annotations
 
 import json
+import os
+import re
 import shutil
 import socket
 import ssl
 import subprocess
+import sys
 import time
 import urllib.error
 import urllib.request
@@ -24,8 +28,10 @@ from pathlib import Path
 from threading import Event
 from typing import Any
 
+import kubelet
 import pytest
-from processes import comitia
+from network_namespaces import Network
+from processes import ROOT, comitia
 
 from comitia.clients.admin import credentials
 from comitia.node.tls.certificates import client_context
@@ -90,6 +96,14 @@ class Kubernetes(ExitStack):
         """Start the controller manager and the scheduler."""
         for program in PROGRAMS[1:]:
             self._run(f"{program} --kubeconfig=config --secure-port=0")
+
+    def control_stateful_sets(self) -> None:
+        """Start only the controllers that a StatefulSet needs, which miss no node."""
+        controllers = "statefulset,serviceaccount,pvc-protection,disruption"
+        self._run(
+            f"""kube-controller-manager --kubeconfig=config --secure-port=0 --leader-elect=false
+            --controllers={controllers}"""
+        )
 
     def _run(self, command: str) -> None:
         words = command.split()
@@ -363,3 +377,99 @@ def test_the_watch_cache_stays_in_step_through_a_bad_day(
             ask("maintenance/alarm", action="DEACTIVATE", **alarm)
         write_and_find_in_the_cache()
         assert all(process.poll() is None for process in cluster.processes.values())
+
+
+class Operator:
+    """Types the commands of docs/kubernetes.md; only `kubectl exec` bypasses the API server."""
+
+    def __init__(self, folder: Path, pods: Path) -> None:
+        self.folder = folder / "operator"
+        self.folder.mkdir()
+        (self.folder / "deploy").symlink_to(ROOT / "deploy")
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        self._variables = {"PATH": path, "KUBECONFIG": str(folder / "config"), "HOME": str(folder)}
+        self._functions = f"""{self.block("certificates")}
+        kubectl() {{
+            [ $1 = exec ] || {{ command kubectl "$@"; return; }}
+            [ $2 != -i ] || shift
+            [ -e {pods}/$2/pod.json ] && {sys.executable} {kubelet.__file__} {pods}/$2 "${{@:4}}"
+        }}"""
+
+    @staticmethod
+    def block(step: str) -> str:
+        page = (ROOT / "docs" / "kubernetes.md").read_text()
+        (found,) = re.findall(rf"<!-- kubernetes: {step} -->\n *```sh\n(.*?)```", page, re.S)
+        return str(found)
+
+    def type(self, text: str) -> str:
+        """Return what was said to `text`; say yes when asked."""
+        words = ["timeout", str(2 * PATIENCE_S), "bash", "-eo", "pipefail", "-c"]
+        done = subprocess.run(
+            [*words, f"{self._functions}\n{text}"], cwd=self.folder, env=self._variables,
+            input="y\n", text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+        print(f"$ {text}\n{done.stdout[-3000:]}")
+        assert done.returncode == 0
+        return done.stdout
+
+    def follow(self, *steps: str) -> str:
+        return self.type("\n".join(map(self.block, steps)))
+
+    def wait_until_healthy(self) -> str:
+        self.type("until kubectl exec comitia-0 -- comitia status; do sleep 2; done")
+        return self.type("kubectl exec comitia-0 -- comitia status")
+
+    def redis(self, command: str) -> str:
+        cli = "REDISCLI_AUTH=$(cat /password/password) redis-cli --tls --cacert /certs/ca.crt"
+        call = f"{cli} -e -h comitia-2.comitia -p 7001 {command}"
+        return self.type(f"until kubectl exec comitia-0 -- sh -c '{call}'; do sleep 1; done")
+
+    def start_new_cluster(self, said: str) -> None:
+        """Take the last step of a restore or a rescue, which has printed `said`."""
+        (name,) = set(re.findall(r"--cluster-name (\S+)", said))
+        self.type(self.block("start").replace("=NAME", f"={name}") + "rm -r new")
+        assert f"cluster {name} · raft · HEALTHY" in self.wait_until_healthy()
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.peer("redis-cli")
+@pytest.mark.skipif(not shutil.which("kubectl"), reason="needs kubectl")
+def test_the_manifests_are_installed_updated_grown_repaired_restored_and_rescued_as_the_page_says(
+    cluster: LocalCluster, tmp_path: Path
+) -> None:
+    (pods := tmp_path / "pods").mkdir()
+    with Kubernetes(tmp_path) as kubernetes:
+        network = Network(kubelet.ADDRESSES, kubernetes)
+        kubernetes.start(endpoints_of(cluster))
+        kubernetes.control_stateful_sets()
+        node = kubernetes.enter_context(kubelet.Kubelet(pods, kubernetes.call, network))
+        operator = Operator(tmp_path, pods)
+        operator.type(
+            "kubectl apply --dry-run=server --warnings-as-errors -f deploy/kubernetes.yaml"
+        )
+
+        # If all links are up whenever a pod stops, the others need an election at most.
+        before_stops: list[str] = []
+        node.before_stop = lambda pod: before_stops.append(
+            operator.type(f"kubectl exec {pod} -- comitia status || true")
+        )
+        operator.follow("install")
+        node.before_stop = lambda pod: None
+        assert ["HEALTHY, tolerates 1 failure" in each for each in before_stops] == [True] * 3
+        operator.redis("set day monday")
+
+        operator.follow("replace")
+        operator.wait_until_healthy()
+        operator.follow("grow", "backup")
+        assert re.findall(r"^ +(n\d+) ", operator.wait_until_healthy(), re.M) == [
+            "n1", "n2", "n3", "n4",
+        ]  # fmt: skip
+
+        operator.redis("set day tuesday")
+        operator.start_new_cluster(operator.follow("stop", "restore"))
+        assert operator.redis("get day").endswith("monday\n")
+
+        operator.redis("set day wednesday")
+        operator.type("kubectl delete pvc data-comitia-0 data-comitia-1 --wait=false")
+        operator.start_new_cluster(operator.follow("stop", "rescue"))
+        assert operator.redis("get day").endswith("wednesday\n")
