@@ -1,0 +1,72 @@
+"""Local clusters whose members change between a release and this version, with a held level."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from releases import RELEASES, program_of
+from timeouts import wait
+
+from comitia.ops.local_cluster import COMITIA, LocalCluster
+
+PATIENCE_S = 120
+
+
+class Versions:
+    """Starts the members of `cluster` in one of three ways: `previous`, `held` or `free`."""
+
+    def __init__(self, cluster: LocalCluster, release: str, folder: Path) -> None:
+        self.cluster, self.level = cluster, RELEASES[release].feature_level
+        self.previous_program = program_of(release, folder)
+
+    def start(self, id: int, way: str) -> None:
+        """Start the member `id`, after killing it if it runs."""
+        cluster = self.cluster
+        if id in cluster.processes:
+            cluster.kill(id)
+        cluster.programs[id] = self.previous_program if way == "previous" else COMITIA
+        cluster.settings["feature_level"] = str(self.level) if way == "held" else ""
+        cluster.start(id)
+
+    def start_all(self, way: str) -> None:
+        for id in self.cluster.ids:
+            self.start(id, way)
+        list(self.cluster.wait_until_served(PATIENCE_S))
+
+    def roll(self, way: str, after_each=lambda: None) -> None:
+        for id in self.cluster.ids:
+            self.start(id, way)
+            list(self.cluster.wait_until_served(PATIENCE_S))
+            after_each()
+
+    def levels(self) -> set[int]:
+        """Return the levels that the members have recorded; all must run this version."""
+        return {self.cluster.status(id).feature_levels.recorded for id in self.cluster.ids}
+
+    def assert_refused(self, id: int) -> None:
+        """Check that the member `id` ends when it starts with the level of the release."""
+        self.start(id, "held")
+        assert self.cluster.processes[id].wait(PATIENCE_S) == 2
+        assert f"n{id} has feature_level = {self.level}, but the cluster" in self.cluster.tail(id)
+        del self.cluster.processes[id]
+
+    def comitia(self, *words: object, way: str = "free") -> str:
+        """Run a command of the release or of this version, and return its output."""
+        program = self.previous_program if way == "previous" else COMITIA
+        command = [sys.executable, *program, *map(str, words)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def await_snapshots(self, write) -> None:
+        """Call `write` until the log of every member begins with a snapshot that it takes now."""
+        cluster = self.cluster
+        applied = max(cluster.status(id).applied for id in cluster.ids)
+
+        def have_snapshots() -> bool:
+            write()
+            return all(cluster.status(id).snapshot > applied for id in cluster.ids)
+
+        wait(have_snapshots, "a snapshot at every member", PATIENCE_S)
