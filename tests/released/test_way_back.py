@@ -1,4 +1,4 @@
-"""While the setting `feature_level` holds a cluster, all members can go back to the last release."""
+"""While `feature_level` holds a cluster, all members can go back to the last release."""
 
 from __future__ import annotations
 
@@ -72,10 +72,10 @@ class AllServices:
         self.redis(id).rpush("list", number)
         self.redis(id).hset("hash", str(number), number)
         self.redis(id).xadd("stream", {"number": number})
-        with comitia.connect(f"comitia://127.0.0.1:{self.cluster.ports[id].redis}") as client:
-            with client.lock("entries") as held:
-                assert held.token > self.last_token
-                self.last_token = held.token
+        url = f"comitia://127.0.0.1:{self.cluster.ports[id].redis}"
+        with comitia.connect(url) as session, session.lock("entries") as held:
+            assert held.token > self.last_token
+            self.last_token = held.token
         etcd(self.cluster.door("etcd", id), "kv/put", key=b"entry%d" % number)
         self.zookeeper(id, lambda client: client.create(f"/entries/{number}", makepath=True))
         self.sql(id, f"INSERT INTO entries VALUES ({number})")

@@ -103,3 +103,20 @@ def test_the_version_and_new_options_follow_the_last_upgrade_without_a_write(
     assert b"redis_version:8.4.0" in client.call(b"INFO server\r\n")
     assert b"version\r\n$5\r\n8.4.0" in client.call(b"HELLO\r\n")
     assert b"8.4.0" in client.call(b'EVAL "return redis.REDIS_VERSION" 0\r\n')
+
+
+def test_a_held_level_refuses_new_commands_with_the_reason_until_the_setting_is_gone(
+    stage: Stage, connect: Callable[[], Peer]
+) -> None:
+    def hold(level: int) -> None:
+        stage.host.service.settings.feature_level = level
+        stage.set(lambda cluster: cluster.knows.update({1: stage.host.service.offered_level}))
+
+    hold(4)
+    client = connect()
+    assert client.call(b"SET k v\r\n") == b"+OK\r\n"
+    assert b"feature_level of n1 holds the cluster at 4" in client.call(b"DELEX k\r\n")
+    assert stage.host.service.level == 4
+    hold(0)
+    assert client.call(b"DELEX k\r\n") == b":1\r\n"
+    assert stage.host.service.level == cluster_state.LEVEL

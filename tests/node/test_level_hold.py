@@ -1,0 +1,72 @@
+"""A member stops if its setting `feature_level` is below the level of its cluster."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from comitia import protocols
+from comitia.node.config import ConfigError, load
+from comitia.node.feature_levels import TOO_OLD, MemberLevels, held_too_low, why_held
+from comitia.node.level_hold import LevelHold
+from comitia.ops.held_level import level_report
+
+
+def hold(levels: MemberLevels, protocol: str = "raft") -> LevelHold:
+    view = SimpleNamespace(voters=(1, 2, 3, 4))
+    local = SimpleNamespace(id=1, protocol=protocols.load(protocol), view=view)
+    return LevelHold(local, SimpleNamespace(feature_levels=levels))
+
+
+def test_only_data_above_the_setting_are_refused() -> None:
+    for recorded in 0, 4, 5:
+        hold(MemberLevels(recorded, 6, held=5)).check_data()
+    with pytest.raises(ConfigError, match=r"n1 has feature_level = 5, but .* feature level 6"):
+        hold(MemberLevels(6, 6, held=5)).check_data()
+
+
+def test_a_peer_without_the_setting_calls_a_held_member_too_old() -> None:
+    with pytest.raises(ConfigError, match=r"feature_level = 4, but .* feature level 5"):
+        hold(MemberLevels(0, 6, held=4)).check_refusal(2, f"n1 {TOO_OLD}")
+    hold(MemberLevels(0, 6, held=5)).check_refusal(2, f"n1 {TOO_OLD}")  # then its version is
+    hold(MemberLevels(0, 6, held=4)).check_refusal(2, "n1 runs already, in another process")
+
+
+def test_one_byzantine_replica_cannot_stop_a_held_one() -> None:
+    held, reason = hold(MemberLevels(1, 6, held=5), "pbft"), held_too_low(1, 5, 6)
+    for peer in 2, 2, 9:
+        held.check_refusal(peer, reason)
+    with pytest.raises(ConfigError):
+        held.check_refusal(3, reason)
+
+
+def test_a_level_that_cannot_be_held_is_refused() -> None:
+    with pytest.raises(ConfigError, match=r"feature_level.*4"):
+        load(None, {"COMITIA_FEATURE_LEVEL": "3"}, {})
+
+
+def test_a_refusal_names_only_the_members_whose_setting_causes_it() -> None:
+    members = {1: MemberLevels(4, 6), 2: MemberLevels(4, 6, 5), 3: MemberLevels(4, 6, 4)}
+    assert "feature_level of n3 holds the cluster at 4" in why_held(members, 5)
+    assert "feature_level of n2, n3 holds the cluster at 4" in why_held(members, 6)
+    assert why_held(members, 4) is why_held({1: MemberLevels(4, 6), 2: MemberLevels()}, 6) is None
+
+
+@pytest.mark.parametrize(
+    ("levels", "is_open", "advice"),
+    [
+        ([MemberLevels(5, 6, 5), None, MemberLevels(5, 6)], True, "restart n1 one by one"),
+        ([MemberLevels(4, 6, 4), MemberLevels(4, 6, 5), None], True, "restart n1, n2 one by one"),
+        ([MemberLevels(6, 6, 6)] * 3, False, "a later version will not raise it"),
+        ([MemberLevels(6, 6), MemberLevels(5, 6, 5), None], False, "feature level 6 is in use"),
+        ([MemberLevels(6, 6)] * 3, False, ""),
+        ([None] * 3, False, ""),
+    ],
+)
+def test_the_status_says_whether_there_is_a_way_back(levels, is_open, advice) -> None:
+    found = {id: SimpleNamespace(feature_levels=each) for id, each in enumerate(levels, 1)}
+    found[9] = SimpleNamespace(feature_levels=MemberLevels(0, 6, 4))  # no member: it holds nothing
+    report = level_report(found, (1, 2, 3))
+    assert report.way_back_open == is_open
+    assert advice in report.advice and bool(advice) == bool(report.advice)
