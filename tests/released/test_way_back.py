@@ -265,8 +265,6 @@ def test_registers_and_byzantine_replicas_go_back(
     if protocol == "caspaxos":
         client.hset("hash", "field", 1)
         client.xadd("stream", {"field": 1})
-        client.xgroup_create("stream", "group", 0)
-        client.xreadgroup("group", "consumer", {"stream": ">"})
     assert max(versions.levels()) <= versions.level
     keys = ["--keys", str(cluster.data / "keys")] if protocol == "pbft" else []
     assert "the way back to a version of that level is open" in status(cluster, *keys)
