@@ -16,13 +16,18 @@ from comitia.node.storage.identity import read_or_create
 from comitia.node.storage.node_id_change import renumbered
 
 
-@pytest.mark.parametrize("number", [1, 2, 1001, 167_772_161])
+@pytest.mark.parametrize("number", [1, 2, 1001, 2146])
 def test_each_disk_of_a_machine_gets_a_new_id_that_contains_its_name(number):
     used = [number]
     while (id := next_id(number, used[-1:])) is not None:
         used.append(id)
     assert len(set(used)) == 1000 and set(map(name_number, used)) == {number}
     assert free_number(used) == number + 1
+
+
+@pytest.mark.parametrize("number", [2148, 167_772_161])
+def test_a_name_that_no_reservable_id_could_contain_gets_none(number):
+    assert next_id(number, [number]) is None
 
 
 def test_an_id_that_an_older_leader_hands_out_is_no_other_machines():

@@ -16,6 +16,8 @@ from comitia.kernel import NodeId
 IDS_PER_NAME: Final = 1_000_000
 DISK_STEP: Final = 1_000
 """Older versions hand out the greatest ID plus one, which must not look like a later disk's."""
+ID_LIMIT: Final = 1 << 31
+"""The admin API of every version reserves only smaller IDs."""
 
 _NODE = re.compile(r"\bn(\d{1,20})\b")
 
@@ -32,9 +34,10 @@ def is_handed_out(id: NodeId) -> bool:
 
 
 def next_id(number: int, used: Collection[NodeId]) -> NodeId | None:
-    """Return the ID for the next disk of the machine `number`; None if it has had them all."""
+    """Return the ID for the next disk of the machine `number`; None if no such ID is left."""
     last = max([number * IDS_PER_NAME, *(id for id in used if name_number(id) == number)])
-    return last + DISK_STEP if name_number(last + DISK_STEP) == number else None
+    id = last + DISK_STEP
+    return id if name_number(id) == number and id < ID_LIMIT else None
 
 
 def free_number(used: Collection[NodeId]) -> int:

@@ -43,6 +43,7 @@ from comitia.node.application_files import whole_digest
 from comitia.node.clocks import wall_ms
 from comitia.node.features import NO_RECORD
 from comitia.node.host import Host
+from comitia.node.member_names import ID_LIMIT
 from comitia.node.storage import backup_file
 from comitia.node.storage.compaction import SnapshotBusy
 from comitia.node.storage.node_id_change import assign_node_id
@@ -90,7 +91,7 @@ class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 class IdReservation(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The body of `POST /reserve`: an unused ID, and the peer address of the node that gets it."""
 
-    node: Annotated[int, msgspec.Meta(gt=0, lt=1 << 31)]
+    node: Annotated[int, msgspec.Meta(gt=0, lt=ID_LIMIT)]
     peer: str
     expected: Members
 
@@ -125,7 +126,7 @@ class LeaderChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 class PlacementChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The body of `POST /placement`: a member, and those of its values that change."""
 
-    node: Annotated[int, msgspec.Meta(gt=0, lt=1 << 31)]
+    node: Annotated[int, msgspec.Meta(gt=0, lt=ID_LIMIT)]
     zone: str | None = None
     priority: int | None = None
     joining: bool = False
