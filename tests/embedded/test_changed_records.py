@@ -271,3 +271,13 @@ class Order(typing.NamedTuple):
     new = program(re.search(r"# orders.py\n(.*?)```", page, re.S)[1])
     one, other = (Serializer(new.App).unpack(data) for _ in "ab")
     assert one == other == new.Purchase(7, new.Status.RESERVED, "fragile", one.id)
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="pydantic 1 does not run there")
+def test_a_model_moves_between_the_versions_of_pydantic(reopened):
+    text = "import pydantic.v1\nclass Order(BASE):\n    item: str\n\nvalue = Order(item='chair')"
+    one, two = "pydantic.v1.BaseModel", "pydantic.BaseModel"
+    for old, new in (one, one), (one, two), (two, one):
+        for added in [], [ADD]:
+            found = reopened(text.replace("BASE", old), (f"({old})", f"({new})"), *added)
+            assert found == type(found)(item="chair") and hasattr(found, "count") == bool(added)

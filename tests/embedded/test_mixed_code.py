@@ -83,7 +83,7 @@ def test_what_older_members_do_not_know_waits_until_all_run_the_new_code(tmp_pat
     shops = {node: start(old, node) for node in members}
     assert shops[1].keep(old.Order("chair", 2)) == 1
     unknown = {
-        "is not a valid Status": lambda shop: shop.keep(new.Status.PAID),
+        "Status has no member PAID": lambda shop: shop.keep(new.Status.PAID),
         r"not all members know Order\.note": lambda shop: shop.keep(new.Order("sofa", "old", 3)),
         r"not all members know Place\.shelf": lambda shop: shop.keep(new.Place("a", 1)),
         "Person is not there any more": lambda shop: shop.keep(new.Person.ANN),

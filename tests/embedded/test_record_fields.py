@@ -96,12 +96,13 @@ def test_a_hook_that_expects_unknown_fields_does_no_harm_when_a_field_is_added(v
     [
         ("given['remrak'] = given.pop('note')", "no field 'remrak'"),
         ("given['remark'] = given.pop('ntoe')", r"Order.__upgrade__ has raised KeyError\('ntoe"),
+        ("given = {'remark': given['note']}", r"Order\.item was not stored, and has no default"),
         ("given = None", "must return a dict"),
     ],
 )
 def test_a_mistake_in_the_hook_is_named(version, line, told):
-    data = values.pack(version("note: str = ''")(note="fragile"))
-    version("remark: str = ''", more=hook(line))
+    data = values.pack(version("item: str", "note: str = ''")(item="table", note="fragile"))
+    version("item: str", "remark: str = ''", more=hook(line))
     with pytest.raises(LookupError, match=told):
         values.unpack(data)
 

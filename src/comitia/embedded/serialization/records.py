@@ -23,8 +23,9 @@ from comitia.embedded.serialization.layout import Classes, SchemaUsage
 from comitia.embedded.serialization.reduction import declared, has_own_state, is_model, is_row
 
 Attributes = dict[str, Any]
-_MODEL_KEYS = frozenset({"__pydantic_fields_set__", "__fields_set__"})
-"""The state of a model of pydantic 2 or 1 has one of them."""
+_ASSIGNED = "__pydantic_fields_set__"
+_ASSIGNED_IN_1, _PRIVATE_IN_1 = "__fields_set__", "__private_attribute_values__"
+"""Keys in the state of a model of pydantic 1."""
 _CACHED_HASH = "_attrs_cached_hash"
 KEEP_NAME = "if the class was renamed or moved, keep its old name in its old module: Old = New"
 
@@ -82,15 +83,8 @@ class RecordReader:
     def from_state(self, made: Any, state: Any) -> Any:
         """Like `from_attributes`, for the `state` that `__reduce_ex__` has returned."""
         kind = self.kind
-        if isinstance(state, dict) and not _MODEL_KEYS.isdisjoint(state):
-            if _is_pydantic(kind) and (
-                self.is_unchanged or self._former is None or not is_model(kind)
-            ):
-                made.__setstate__({**state, "__dict__": self._upgraded(state["__dict__"])})
-                return self.complete(made)
-            parts = (state.get(f"__pydantic_{part}__") or {} for part in ("extra", "private"))
-            stored = reduce(operator.or_, parts, state["__dict__"])
-            return self.from_attributes(made, stored, state.get("__pydantic_fields_set__"))
+        if isinstance(state, dict) and (_ASSIGNED in state or _ASSIGNED_IN_1 in state):
+            return self._from_model_state(made, state)
         if isinstance(state, dict) or (state is None and made is None):
             return self.from_attributes(made, state or {})
         if state is not None and not has_own_state(kind):
@@ -99,6 +93,16 @@ class RecordReader:
         if state is not None:
             _set_state(made, state)
         return self.complete(made)
+
+    def _from_model_state(self, made: Any, state: Attributes) -> Any:
+        kind, key = self.kind, _ASSIGNED if _ASSIGNED in state else _ASSIGNED_IN_1
+        is_same_library = _is_pydantic(kind) and hasattr(kind, "model_config") == (key == _ASSIGNED)
+        if is_same_library and (self.is_unchanged or self._former is None or not is_model(kind)):
+            made.__setstate__({**state, "__dict__": self._upgraded(state["__dict__"])})
+            return self.complete(made)
+        parts = "__dict__", "__pydantic_extra__", "__pydantic_private__", _PRIVATE_IN_1
+        stored = {name: value for part in parts for name, value in (state.get(part) or {}).items()}
+        return self.from_attributes(made, stored, state[key])
 
     def from_attributes(self, made: Any, stored: Attributes, assigned: Any = None) -> Any:
         """Return `made`, or a new instance if that is None, with the `stored` attributes.
@@ -113,7 +117,7 @@ class RecordReader:
             _set_state(made, _model_state(kind, given, assigned) if _is_pydantic(kind) else given)
             return self.complete(made)
         if not fits and (self._former is not None or not self._fields.keys() <= given.keys()):
-            given = self._with_defaults(given)
+            given = self._with_defaults(given, stored)
         if made is None and issubclass(kind, tuple):
             return kind.__new__(kind, *map(given.__getitem__, self._fields))
         if made is None:
@@ -190,19 +194,22 @@ class RecordReader:
                 )
         return given
 
-    def _with_defaults(self, given: Attributes) -> Attributes:
+    def _with_defaults(self, given: Attributes, stored: Attributes) -> Attributes:
         found = dict(given)
         for name in self._fields:
             if name not in found:
-                found |= self._default(name, SimpleNamespace(**found))
+                found |= self._default(name, SimpleNamespace(**found), name in stored)
         if not self._classes.declares_fields:  # PBFT's replicas sign this order
             return found
         return {name: found[name] for name in self._fields if name in found} | found
 
-    def _default(self, name: str, instance: Any) -> Attributes:
-        """Return the missing field `name` with its default, or nothing if it may stay unset."""
+    def _default(self, name: str, instance: Any, is_dropped: bool = False) -> Attributes:
+        """Return the missing field `name` with its default, or nothing if it may stay unset.
+
+        A field that `__upgrade__` has dropped counts as new.
+        """
         kind, former, default = self.kind, self._former, self._fields[name]
-        is_new = name not in former if former is not None else not has_own_state(kind)
+        is_new = not has_own_state(kind) if former is None else is_dropped or name not in former
         if not is_new and hasattr(kind, name) and not is_row(kind) and not _has_slot(kind, name):
             return {}  # the instance has always read the default from its class
         if default and (default.is_constant or not is_new or not self._classes.declares_fields):
@@ -270,6 +277,7 @@ def _model_state(kind: Any, given: Attributes, assigned: set[str]) -> Attributes
         "__dict__": own,
         "__pydantic_extra__": extra,
         "__pydantic_private__": private if kind.__private_attributes__ else None,
-        "__pydantic_fields_set__": assigned,
-        "__fields_set__": assigned,
+        _ASSIGNED: assigned,
+        _ASSIGNED_IN_1: assigned,
+        _PRIVATE_IN_1: private,
     }
