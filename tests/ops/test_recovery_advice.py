@@ -156,3 +156,9 @@ def test_a_newcomer_with_a_taken_name_gets_a_note_and_the_cluster_stays_healthy(
     (note,) = found.notes
     assert "the new node at new:7101" in note and advice in note
     assert found.verdict == "HEALTHY" and not found.remedies
+
+
+def test_a_member_that_is_down_is_to_be_started_although_another_node_has_its_address():
+    found = health_with((1, 2, 3), (), {3: MISDIRECTED.format(3)})
+    assert found.notes == ["n3 is not at its address: n2 answers there"]
+    assert found.remedies[0].steps == (Step("start", 3),)

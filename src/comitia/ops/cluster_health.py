@@ -12,6 +12,7 @@ from comitia.node.admin.fault_tolerance import no_answer_message
 from comitia.node.admin.service_summary import ServiceSummary, summarize_services
 from comitia.node.admin.status import NodeStatus
 from comitia.node.member_names import name_number, with_names
+from comitia.node.transport.handshake import answering_instead
 from comitia.ops.agreement import Agreement, agreement_of, dispute_remedies, repair_notes
 from comitia.ops.byzantine.accusations import diagnoses, faulty_replicas, repaired_faults
 from comitia.ops.byzantine.agreed_status import (
@@ -135,6 +136,9 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     remedies = advice.remedies()
     if remedies:  # they overrule the advice in the refusals of handshakes, which know no quorums
         troubles |= {id: _cause_of_loss(id, troubles[id]) for id in advice.lost}
+        for id in advice.down & troubles.keys():  # another node may have got its address
+            if answering_instead(troubles[id], id) is not None:
+                troubles[id] = troubles[id].partition("; ")[0]
     copies, lost_votes = reference.copies, reference.failed_among(troubles)
     tolerates = copies.failures_tolerated(reference.system, lost_votes) if reference.voters else -1
     if reference.tolerates is not None:

@@ -76,7 +76,8 @@ class RecoveryAdvice:
         """The members that can never vote again."""
         connected = {peer.node for peer in reference.peers if peer.connected}
         silent = {id for id in troubles if troubles[id] == no_answer_message(id)}
-        self._down = (silent | (self._members - connected)) - found.keys() - self.lost
+        self.down = (silent | (self._members - connected)) - found.keys() - self.lost
+        """The members that do not answer, and may return."""
         # CASPaxos also shows a rule during a change, but never before its first one.
         has_system = reference.rule is not None and reference.epoch == 0
         self._is_fixed = not reference.led and (reference.protocol == "abd" or has_system)
@@ -104,9 +105,7 @@ class RecoveryAdvice:
         if self._serves and not self._is_fixed:
             remedies += self._substitutes() if self._troubles else self._spare_votes()
             remedies += self._unused_ids()
-        elif self._down and (
-            self._is_fixed or not self._could_serve_without(self.lost | self._down)
-        ):
+        elif self.down and (self._is_fixed or not self._could_serve_without(self.lost | self.down)):
             remedies.append(rescue("only if those cannot return", survivors))
         return remedies
 
@@ -128,14 +127,14 @@ class RecoveryAdvice:
 
     def _starts(self) -> Iterator[Remedy]:
         running = self._names(
-            self._found.keys() | (self._members - self._troubles.keys() - self._down)
+            self._found.keys() | (self._members - self._troubles.keys() - self.down)
         )
-        for name in self._names(self._down):
+        for name in self._names(self.down):
             if name not in (*running, *self._to_replace):
                 yield remedy(f"if n{name} is down, even without its disk", Step("start", name))
 
     def _substitutes(self) -> Iterator[Remedy]:
-        for name in self._names(self._down - self.successors):
+        for name in self._names(self.down - self.successors):
             steps = [Step("start new", self.free), Step("members replace", name, self.free)]
             if self._reference.member_called(name) in self._reference.learners:
                 steps = [Step("members remove", name)]
