@@ -10,6 +10,7 @@ from comitia import protocols
 from comitia.node.config import ConfigError, load
 from comitia.node.feature_levels import TOO_OLD, MemberLevels, held_too_low, why_held
 from comitia.node.level_hold import LevelHold
+from comitia.ops.cluster_health import different_levels
 from comitia.ops.held_level import level_report
 
 
@@ -70,3 +71,10 @@ def test_the_status_says_whether_there_is_a_way_back(levels, is_open, advice) ->
     report = level_report(found, (1, 2, 3))
     assert report.way_back_open == is_open
     assert advice in report.advice and bool(advice) == bool(report.advice)
+
+
+def test_the_status_does_not_call_the_version_of_a_class_a_feature_level() -> None:
+    levels = MemberLevels(6, 6)
+    found = {id: SimpleNamespace(level=id, feature_levels=levels, peers=[]) for id in (3, 4)}
+    (note,) = different_levels(found, (3, 4))
+    assert note.startswith("some members are below version 4 of the class (n3: 3)")

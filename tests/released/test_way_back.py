@@ -28,7 +28,7 @@ from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.ports import free_block
 
-pytestmark = pytest.mark.usefixtures("patience")
+pytestmark = [pytest.mark.usefixtures("patience"), pytest.mark.timeout(900)]
 
 SERVICES = ("etcd", "zookeeper", "sql", "couchdb")
 BOTH_RELEASES = pytest.mark.parametrize("release", [NEWEST, "16cc166"])

@@ -16,7 +16,7 @@ from comitia.machines.cluster_state import LEVEL
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.ports import free_ports
 
-pytestmark = [pytest.mark.slow, pytest.mark.campaign, pytest.mark.usefixtures("patience")]
+pytestmark = [pytest.mark.campaign, pytest.mark.usefixtures("patience"), pytest.mark.timeout(900)]
 
 HELD = RELEASES[NEWEST].feature_level
 SHOP = """

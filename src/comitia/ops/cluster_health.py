@@ -512,8 +512,13 @@ def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) 
     lower = [f"n{id}: {levels[id]}" for id in members if levels.get(id, highest) < highest]
     if not lower:
         return []
+    # A member of `comitia.open` reports the version of its class in the place of the level.
+    is_object = any(
+        s.feature_levels and s.feature_levels.supported != s.level for s in found.values()
+    )
+    what = f"version {highest} of the class" if is_object else f"feature level {highest}"
     return [
-        f"some members are below feature level {highest} ({', '.join(lower)}): "
+        f"some members are below {what} ({', '.join(lower)}): "
         "new features wait until they are upgraded"
     ]
 
