@@ -14,10 +14,14 @@ from comitia.ops.cluster_health import different_levels
 from comitia.ops.held_level import level_report
 
 
+def fail(error: Exception) -> None:
+    raise error
+
+
 def hold(levels: MemberLevels, protocol: str = "raft") -> LevelHold:
     view = SimpleNamespace(voters=(1, 2, 3, 4))
     local = SimpleNamespace(id=1, protocol=protocols.load(protocol), view=view)
-    return LevelHold(local, SimpleNamespace(feature_levels=levels))
+    return LevelHold(local, SimpleNamespace(feature_levels=levels), fail)
 
 
 def test_only_data_above_the_setting_are_refused() -> None:

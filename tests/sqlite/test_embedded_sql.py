@@ -82,3 +82,16 @@ def test_a_member_that_cannot_start_says_why(tmp_path: Path) -> None:
         members = {1: f"127.0.0.1:{taken.getsockname()[1]}"}
         with pytest.raises(sqlite3.OperationalError, match="cannot listen on"):
             comitia.sqlite.connect(tmp_path, members=members)
+
+
+def test_a_feature_level_below_that_of_the_data_is_refused_by_connect(tmp_path: Path) -> None:
+    for held in 5, 5, None:
+        with contextlib.closing(
+            comitia.sqlite.connect(tmp_path, feature_level=held, timeout=50)
+        ) as db:
+            db.execute("CREATE TABLE IF NOT EXISTS t (a)")
+            with db:
+                db.execute("INSERT INTO t VALUES (1)")
+        comitia.sqlite.close(tmp_path)
+    with pytest.raises(sqlite3.OperationalError, match="feature_level = 5, but the cluster is at"):
+        comitia.sqlite.connect(tmp_path, feature_level=5)

@@ -35,7 +35,6 @@ from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.application_files import HostControls
 from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
-from comitia.node.config import ConfigError
 from comitia.node.damage_review import DamageReview
 from comitia.node.delivery import Delivery
 from comitia.node.disk_admission import DiskAdmission
@@ -106,7 +105,8 @@ class Host(Delivery):
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each lookup costs a system call
         self.peers = Peers(self, links, lambda: application.offered_level, options.client_addresses)
-        self._level_hold = LevelHold(self, application) if application.feature_levels.held else None
+        is_held = application.feature_levels.held
+        self._level_hold = LevelHold(self, application, self.fail) if is_held else None
         self.timers = Timers(self._on_timer_due)
         self._directory = directory
         self.repair = StateRepair(
@@ -194,6 +194,8 @@ class Host(Delivery):
         self.options.on_settled()
         if self._level_hold is not None:
             self._level_hold.check_data()
+            if self.failure.done():
+                self.failure.result()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
         self.admission.start()
         await self.links.start(listen, self)
@@ -390,10 +392,7 @@ class Host(Delivery):
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
         if self._level_hold is not None:
-            try:
-                self._level_hold.check_refusal(peer, reason)
-            except ConfigError as error:
-                self.fail(error)
+            self._level_hold.check_refusal(peer, reason)
 
     def on_report(self, peer: NodeId, report: PeerReport) -> None:
         self.clocks.on_report(peer, report)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from comitia.kernel import NodeId
 from comitia.node.application_interface import Application
 from comitia.node.config import ConfigError
@@ -16,18 +18,20 @@ class LevelHold:
     lie in a part of the log that the member applies only once a leader has admitted it.
     """
 
-    def __init__(self, local: LocalNode, application: Application) -> None:
-        self._local, self._application = local, application
+    def __init__(
+        self, local: LocalNode, application: Application, fail: Callable[[Exception], None]
+    ) -> None:
+        self._local, self._application, self._fail = local, application, fail
         self._refusing_peers: set[NodeId] = set()
 
     def check_data(self) -> None:
-        """Raise ConfigError if the applied state has a higher level than the setting allows."""
+        """Stop the member if the applied state has a higher level than the setting allows."""
         levels = self._application.feature_levels
         if 0 < levels.held < levels.recorded:
-            raise ConfigError(held_too_low(self._local.id, levels.held, levels.recorded))
+            self._fail(ConfigError(held_too_low(self._local.id, levels.held, levels.recorded)))
 
     def check_refusal(self, peer: NodeId, reason: str) -> None:
-        """Raise ConfigError once a correct peer has refused this member for its setting."""
+        """Stop the member once a correct peer has refused it for its setting."""
         local, levels = self._local, self._application.feature_levels
         is_from_older_peer = reason.endswith(TOO_OLD) and levels.withholds(LAST_UNHELD_LEVEL)
         if not (is_from_older_peer or (levels.held and reason.endswith(HELD_TOO_LOW))):
@@ -39,4 +43,4 @@ class LevelHold:
                 return
         if is_from_older_peer:
             reason = held_too_low(local.id, levels.held, LAST_UNHELD_LEVEL)
-        raise ConfigError(reason)
+        self._fail(ConfigError(reason))

@@ -29,7 +29,7 @@ from comitia.protocols.raft import PROTOCOL
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.member_process import stop_signal_event
-from comitia.sqlite.embedded import LOCKED, SETTINGS_VARIABLE, MemberSettings
+from comitia.sqlite.embedded import LOCKED, POLL_S, SETTINGS_VARIABLE, MemberSettings
 from comitia.system.event_loop import run
 from comitia.system.logging import Logger
 
@@ -52,12 +52,18 @@ async def serve(settings: MemberSettings) -> None:
     peers = listening_socket("peer", config.peer, flags=False) if config.members else None
     if settings.operated:
         member.serve_operators(listening_socket("http", config.http, flags=False))
-    sockets = {"sql": open_listener(directory)}  # last, so that the program learns of errors above
     _watch_users(directory, stopped)
 
     async def start() -> None:
+        # The program learns of the errors that come before the socket exists.
+        if replays_first := config.feature_level and not config.members:
+            await member.start(peers)  # the log may have a higher level than the setting
+            while host.view.leader is None or host.applied < host.view.last:
+                await asyncio.sleep(POLL_S)
+        sockets = {"sql": open_listener(directory)}
         await server.wait(sockets)
-        await member.start(peers)
+        if not replays_first:
+            await member.start(peers)
         await server.serve(host, ClusterInfo(host), sockets)
         await asyncio.shield(host.failure)
 
