@@ -76,6 +76,8 @@ VERSION: Command = [b"ASK", b"VERSION"]
 """The query for the version of the class that all members run."""
 NOT_EXECUTED = b"?"
 """The prefix of the reply to a command that was not executed; the reason follows it."""
+NO_KEYWORDS = msgspec.msgpack.encode(None)
+"""The KWARGS of most calls."""
 NO_UPGRADE = b"-"
 """The signature in a LEVEL command whose proposer's class has no `upgrade`."""
 FIRST_FEATURE_LEVEL = 5
@@ -328,7 +330,7 @@ class ObjectMachine:
         """
         reader = self._reader(len(command) > 4 and is_of_earlier_release(command[4]))
         args = reader.unpack(command[1], usage)
-        kwargs = reader.unpack(command[2], usage) or {}
+        kwargs = {} if command[2] == NO_KEYWORDS else reader.unpack(command[2], usage) or {}
         if usage is not None:
             usage.names.add((command[0].decode(), str(len(args)), *kwargs))
         return args, kwargs
