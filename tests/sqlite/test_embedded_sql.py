@@ -92,6 +92,6 @@ def test_a_feature_level_below_that_of_the_data_is_refused_by_connect(tmp_path: 
             db.execute("CREATE TABLE IF NOT EXISTS t (a)")
             with db:
                 db.execute("INSERT INTO t VALUES (1)")
-        comitia.sqlite.close(tmp_path)
+        comitia.sqlite.close_embedded(tmp_path)
     with pytest.raises(sqlite3.OperationalError, match="feature_level = 5, but the cluster is at"):
         comitia.sqlite.connect(tmp_path, feature_level=5)
