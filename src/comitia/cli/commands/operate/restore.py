@@ -19,6 +19,7 @@ from comitia.cli.support.node_options import output_option, trust_options
 from comitia.cli.support.object_loader import protocol_named
 from comitia.cli.support.renamed_option import RenamedOption
 from comitia.cli.support.store_options import STORES, check_store
+from comitia.node.member_names import with_names
 
 
 @click.command(epilog="Example: comitia restore --dry-run monday.backup")
@@ -105,7 +106,7 @@ def command(
             new = restore.with_old_replicas(new, header)
         if cluster is not None:
             new = restore.reproducible(new, summary)
-        click.echo("\n".join(summary.lines()), err=output == "json")
+        click.echo(with_names("\n".join(summary.lines())), err=output == "json")
         print_plan(new, header.cluster, lost=lost, err=True, had_record=bool(header.record))
         confirm(yes, err=True)
         log_errors_only()
