@@ -32,6 +32,11 @@ class MemberLevels(Record, array_like=False):
         """The highest level that this member lets the cluster record."""
         return min(self.held or self.supported, self.supported)
 
+    @property
+    def exceeds_setting(self) -> bool:
+        """Whether the data have a higher level than the setting allows, so the member must stop."""
+        return 0 < self.held < self.recorded
+
     def withholds(self, level: int) -> bool:
         """Return whether only the setting keeps this member from offering `level`."""
         return self.offered < level <= self.supported

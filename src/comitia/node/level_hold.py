@@ -27,7 +27,7 @@ class LevelHold:
     def check_data(self) -> None:
         """Stop the member if the applied state has a higher level than the setting allows."""
         levels = self._application.feature_levels
-        if 0 < levels.held < levels.recorded:
+        if levels.exceeds_setting:
             self._fail(ConfigError(held_too_low(self._local.id, levels.held, levels.recorded)))
 
     def check_refusal(self, peer: NodeId, reason: str) -> None:

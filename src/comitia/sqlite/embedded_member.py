@@ -60,6 +60,8 @@ async def serve(settings: MemberSettings) -> None:
             await member.start(peers)  # the log may have a higher level than the setting
             while host.view.leader is None or host.applied < host.view.last:
                 await asyncio.sleep(POLL_S)
+            if server.application.feature_levels.exceeds_setting:
+                await asyncio.shield(host.failure)
         sockets = {"sql": open_listener(directory)}
         await server.wait(sockets)
         if not replays_first:
