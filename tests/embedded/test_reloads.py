@@ -10,7 +10,7 @@ import sys
 import urllib.request
 
 import pytest
-from releases import SHOP
+from programs import SHOP
 from timeouts import wait
 
 from comitia.system.ports import free_ports
