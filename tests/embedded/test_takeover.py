@@ -34,7 +34,7 @@ def opened(tmp_path, monkeypatch):
     monkeypatch.setattr(lifecycle, "open_access", call_routing.MemberAccess)
     monkeypatch.setattr(SnapshotSchedule, "review", lambda self: None)
     with contextlib.ExitStack() as stack, comitia.within(120):
-        yield lambda kind: stack.enter_context(comitia.open(kind, tmp_path))
+        yield lambda kind, **given: stack.enter_context(comitia.open(kind, tmp_path, **given))
 
 
 def runs_member(shop):
@@ -108,6 +108,17 @@ def test_code_of_an_earlier_version_is_told_how_to_go_back(opened, tmp_path, cap
     with pytest.raises(ValueError, match="data are of Shop version 2") as refused:
         opened(shop_class())
     assert str(refused.value).endswith(way_back)
+
+
+@pytest.mark.parametrize("difference", ["feature_level", "user"])
+def test_a_script_with_other_settings_does_not_take_over(opened, monkeypatch, caplog, difference):
+    service = opened(shop_class(), feature_level=5 if difference == "feature_level" else None)
+    if difference == "user":
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    script = opened(shop_class(HIGHER_TAX))
+    assert (script.invoice(100), runs_member(service)) == (119, True)
+    (error,) = errors(caplog)
+    assert f"code of process {os.getpid()}, which is older, and differs in {difference}" in error
 
 
 async def _fails(self):

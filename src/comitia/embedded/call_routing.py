@@ -87,7 +87,7 @@ class MemberAccess:
 
     def _open(self, options: OpenOptions) -> None:
         self.options = options
-        self._takeover = Takeover(options.kind, options.version, Path(options.config.data))
+        self._takeover = Takeover(options.kind, options.version, options.config, options.operated)
         self._connecting = True
         if (failure := self._connect()) is not None:
             raise failure

@@ -493,7 +493,7 @@ class EmbeddedMember:
                 self._waiters.hold(call)
             elif call.kind == "local":
                 self._complete(call, caller_outcome(machine.read([command])))
-            elif not self._serving:
+            elif not self._serving or self._leaving is not None:
                 waiting.append(call)
             elif call.kind == "query":
                 call.submitted = True

@@ -28,6 +28,7 @@ from comitia.embedded.ipc.server import LENGTH, encode
 from comitia.embedded.machine import too_new_message
 from comitia.embedded.snapshot_schedule import SNAPSHOT_S
 from comitia.embedded.timeouts import TIMEOUT_S
+from comitia.node.config import Config
 from comitia.node.storage import datadir
 from comitia.system.logging import Logger
 
@@ -44,11 +45,13 @@ class LoadedCode(msgspec.Struct, frozen=True):
     digest: str
     """Covers the methods with their helpers and constants, and the path of their file."""
     imported_s: float
+    settings: dict[str, int | bool]
+    """What a successor must share: a script must not run the member without `http`, or as root."""
     paths: tuple[str, ...] = ()
     """The program's files, and the directories of libraries.  No digest covers all of them."""
 
     @classmethod
-    def of(cls, kind: type, version: int) -> LoadedCode:
+    def of(cls, kind: type, version: int, config: Config, operated: bool) -> LoadedCode:
         """Describe the class `kind`.  Its module may still be running, so this imports nothing."""
         methods = replicated_methods(kind).values()
         bodies = [body for each in methods for _, body in each.bodies]
@@ -56,7 +59,9 @@ class LoadedCode(msgspec.Struct, frozen=True):
         digest = dependencies(kind, functions, version, imports=False).digest
         file = os.path.realpath(bodies[0].__code__.co_filename)
         defined_s = max(each.defined_s for each in methods)
-        return cls(defined_s, f"{version} {digest} {file}", IMPORTED_S)
+        settings = {"user": os.geteuid(), "feature_level": config.feature_level, "http": operated}
+        settings |= {"members": bool(config.members), "tls": bool(config.tls)}
+        return cls(defined_s, f"{version} {digest} {file}", IMPORTED_S, settings)
 
     def with_paths(self) -> LoadedCode:
         """Add the paths from which this process has imported so far."""
@@ -117,9 +122,9 @@ os.register_at_fork(after_in_child=_close_inherited)
 class Takeover:
     """Decides for one process whether it calls the running member, or replaces it."""
 
-    def __init__(self, kind: type, version: int, directory: Path) -> None:
-        self._kind, self._version, self._directory = kind, version, directory
-        self.code = LoadedCode.of(kind, version)
+    def __init__(self, kind: type, version: int, config: Config, operated: bool) -> None:
+        self._kind, self._version, self._directory = kind, version, Path(config.data)
+        self.code = LoadedCode.of(kind, version, config, operated)
         self.is_outdated = False
         """Whether the member has had newer code than this process, when it last connected."""
         self.failure = ""
@@ -145,6 +150,8 @@ class Takeover:
                 return True
             if self._version < stored_version:
                 log.error(f"{calls}: {too_new_message(self._kind, stored_version, self._version)}")
+            elif unequal := sorted(dict(self.code.settings.items() - running.settings.items())):
+                log.error(f"{calls}, which is older, and differs in {', '.join(unequal)}: end it")
             elif self.failure:
                 log.error(f"{calls}, since the start here has failed: {self.failure}")
             else:
