@@ -65,6 +65,14 @@ class Faulty(Exception):
         raise SystemExit
 
 
+class Disguised(Exception):
+    __traceback__ = None
+
+    @property
+    def __class__(self):
+        raise SystemExit
+
+
 class Stay(pydantic.BaseModel):
     nights: int = pydantic.Field(gt=0)
     guest: str = ""
@@ -94,7 +102,7 @@ CASES = {
     "pydantic": lambda: Stay(nights=0, guest="x"),
     "pydantic custom": lambda: Stay(guest="custom"),
 }
-UNSTORABLE = {"faulty": lambda: _raise(Faulty())}
+UNSTORABLE = {"faulty": lambda: _raise(Faulty()), "disguised": lambda: _raise(Disguised())}
 
 
 class Hotel:
@@ -145,6 +153,7 @@ def test_an_exception_arrives_as_itself(case, raised_by):
 def test_an_exception_that_can_be_neither_stored_nor_printed_is_named():
     assert "Faulty: its text is not available" in str(on_raft("faulty"))
     assert type(on_pbft("faulty")) is Faulty
+    assert "Disguised" in str(on_raft("disguised"))
 
 
 def test_below_the_level_replicas_answer_as_released_ones_do():

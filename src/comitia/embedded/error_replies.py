@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import PurePath
@@ -12,7 +13,7 @@ from comitia.embedded.serialization import Serializer
 
 MAX_TEXT = 10_000
 _PACKED_ORIGIN = re.compile(rb"(?:\xd9.|[\xa0-\xbf])in \S+ \([^()]*:\d+\)", re.S)
-"""Matches the result of `origin_of` as a string of MessagePack."""
+"""Matches the result of `origin` as a string of MessagePack."""
 
 
 def pack_error(serializer: Serializer, error: BaseException, notes: Sequence[str] = ()) -> bytes:
@@ -39,9 +40,9 @@ def text_of(error: BaseException) -> str:
     return "its text is not available"
 
 
-def origin_of(error: BaseException) -> str:
-    """Return where the handled `error` was raised, such as "in take (stock.py:12)"."""
-    *_, (frame, line) = walk_tb(error.__traceback__)
+def origin() -> str:
+    """Return where the current exception was raised, such as "in take (stock.py:12)"."""
+    *_, (frame, line) = walk_tb(sys.exc_info()[2])
     return f"in {frame.f_code.co_name} ({PurePath(frame.f_code.co_filename).name}:{line})"
 
 

@@ -41,7 +41,7 @@ from comitia.embedded.code_digest import CodeCheck, is_of_earlier_release, signe
 from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
-from comitia.embedded.error_replies import origin_of, pack_error, without_origin
+from comitia.embedded.error_replies import origin, pack_error, without_origin
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.fork_snapshot import run_in_fork
 from comitia.embedded.mutation_check import MutationCheck
@@ -529,7 +529,7 @@ class ObjectMachine:
                     result = body(self.object, *args, **kwargs)
                 return b"=" + self.serializer.pack(result)
             except BaseException as error:  # noqa: BLE001 - it is the caller's answer
-                if isinstance(error, MemoryError) and isinstance(method, CommandMethod):
+                if issubclass(type(error), MemoryError) and isinstance(method, CommandMethod):
                     self._on_out_of_memory(method)
                 return b"!" + self._pack_error(method, error)
             finally:
@@ -547,7 +547,7 @@ class ObjectMachine:
         self.needs_snapshot = True
 
     def _pack_error(self, method: ReplicatedMethod[..., Any], error: BaseException) -> bytes:
-        notes = [origin_of(error)]  # the caller's own traceback does not lead there
+        notes = [origin()]  # the caller's own traceback does not lead there
         BaseException.with_traceback(error, None)
         if (
             type(error) is AttributeError
@@ -555,7 +555,7 @@ class ObjectMachine:
             and error.name in self.declared
         ):
             notes.append(MISSING_ATTRIBUTE.format(self.kind.__qualname__, error.name))
-        if isinstance(error, SerializationError):
+        if issubclass(type(error), SerializationError):
             name = method.function.__qualname__
             error = TypeError(f"{name} was executed, but its result cannot be told: {error}")
             notes = []

@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 from typing import Any, Protocol
 
-from comitia.embedded.error_replies import origin_of, text_of
+from comitia.embedded.error_replies import origin, text_of
 from comitia.embedded.serialization import UNREADABLE, Serializer
 from comitia.errors import Error
 from comitia.system.logging import Logger
@@ -65,7 +65,7 @@ def run_upgrade(instance: Any, old: int) -> str:
     except MemoryError:  # the other members may have enough
         raise
     except BaseException as error:  # noqa: BLE001 - the caller reports it
-        raised = f"{type(error).__qualname__}({text_of(error)}) {origin_of(error)}"
+        raised = f"{type(error).__qualname__}({text_of(error)}) {origin()}"
         return f"{type(instance).__qualname__}.upgrade({old}) has raised {raised}"
     return ""
 
