@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from http import HTTPStatus
 from pathlib import Path
 
 import pytest
@@ -87,6 +88,23 @@ def test_an_added_default_is_stored_and_outlasts_a_later_default(reopened):
     assert vars(reopened(IRREGULAR, ADD))["count"] == 1
 
 
+FACTORIES = """
+Size = enum.Enum("Size", "SMALL LARGE")
+@dataclass
+class Options:
+    gift: bool = False
+@dataclass
+class Stamped:
+    at: float = field(default_factory=time.time)
+class Computed(Options):
+    def __init__(self): self.gift = time.time() > 0
+class Wishes(pydantic.BaseModel):
+    options: Options = pydantic.Field(default_factory=Options)
+class Validated(Wishes):
+    check = pydantic.model_validator(mode="after")(lambda self: self)
+"""
+
+
 @pytest.mark.parametrize("writer", [Serializer, Released])
 @pytest.mark.parametrize(
     ("factory", "is_filled"),
@@ -95,6 +113,16 @@ def test_an_added_default_is_stored_and_outlasts_a_later_default(reopened):
         ("collections.Counter", True),
         ("lambda: ['new']", True),
         ("lambda: dict(a=1)", True),
+        ("lambda: collections.defaultdict(int)", True),
+        ("functools.partial(collections.defaultdict, list)", True),
+        ("lambda: {Size.LARGE: Options(gift=True)}", True),
+        ("Options", True),
+        ("Wishes", True),
+        ("Stamped", False),
+        ("Computed", False),
+        ("Validated", False),
+        ("lambda: Options(time.time())", False),
+        ("lambda: __import__('time').time()", False),
         ("uuid.uuid4", False),
         ("time.time", False),
         ("lambda: str(uuid.uuid4())", False),
@@ -105,10 +133,69 @@ def test_an_added_default_is_stored_and_outlasts_a_later_default(reopened):
 def test_only_a_constant_factory_fills_a_new_field(reopened, writer, factory, is_filled):
     change = "    paid:", f"    new: object = field(default_factory={factory})\n    paid:"
     if is_filled:
-        assert "new" in vars(reopened(IRREGULAR, change, writer=writer))
+        assert "new" in vars(reopened(FACTORIES + IRREGULAR, change, writer=writer))
     else:
         with pytest.raises(LookupError, match=r"Order\.new was not stored, and has a factory"):
-            reopened(IRREGULAR, change, writer=writer)
+            reopened(FACTORIES + IRREGULAR, change, writer=writer)
+
+
+KEYED = """
+class Status(enum.Enum):
+    OPEN = 1
+    HELD = 2
+@dataclass(frozen=True)
+class Seat:
+    row: int
+    side: str
+value = MAPPING({Status.OPEN: 5, Status.HELD: 7, Seat(1, "left"): 1, Seat(1, "right"): 2})
+"""
+
+
+@pytest.mark.parametrize("mapping", ["dict", "collections.Counter", "collections.OrderedDict"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("HELD = 2", "HELD = OPEN"),
+        ("side: str", "__upgrade__ = staticmethod(lambda old: {'row': old['row']})"),
+    ],
+)
+def test_a_change_that_makes_two_keys_equal_is_refused(reopened, mapping, change):
+    text = KEYED.replace("MAPPING", mapping)
+    assert len(reopened(text, ("HELD = 2", "KEPT = 2\n    HELD = KEPT"))) == 4
+    with pytest.raises(LookupError, match="two keys of a stored dict are equal"):
+        reopened(text, change)
+
+
+def test_a_record_does_not_become_an_empty_typed_dict(reopened):
+    text = "@dataclass\nclass Order:\n    item: str\nvalue = Order('chair')"
+    with pytest.raises(LookupError, match="Order was no TypedDict"):
+        reopened(text, ("@dataclass\nclass Order", "class Order(typing.TypedDict)"))
+
+
+def test_a_model_without_fields_needs_a_value_for_its_first(reopened):
+    text = "class Started(pydantic.BaseModel):\n    pass\nvalue = Started()"
+    assert reopened(text, ("pass", "by: str = 'me'")).by == "me"
+    with pytest.raises(LookupError, match=r"Started\.by was not stored"):
+        reopened(text, ("pass", "by: str"))
+
+
+def test_a_validating_dataclass_with_slots_is_read_by_name(reopened):
+    text = """
+@pydantic.dataclasses.dataclass(slots=True, config={"validate_assignment": True})
+class Order:
+    item: str
+    note: str = ""
+value = Order("chair", "fragile")
+"""
+    found = reopened(text, ADD)
+    assert (found.item, found.count, found.note) == ("chair", 1, "fragile")
+
+
+def test_values_of_the_standard_library_have_no_name_that_another_python_lacks(program):
+    value = [HTTPStatus(422), Path("a")]
+    data = (serializer := Serializer(program("").App)).pack(value)
+    assert b"UNPROCESSABLE" not in data and b"pathlib:" in data
+    assert serializer.unpack(data) == value
 
 
 @pytest.mark.parametrize("writer", [Serializer, Released])

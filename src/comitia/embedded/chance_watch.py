@@ -21,10 +21,8 @@ from traceback import walk_stack
 from types import FrameType
 from typing import Any
 
-import msgspec
-
 from comitia.embedded.code_dependencies import is_library_file
-from comitia.embedded.record_fields import attributes_of
+from comitia.embedded.record_fields import attributes_of, fields
 from comitia.system.logging import Logger
 
 WATCHED_CALLS = 10
@@ -34,7 +32,10 @@ MAX_VALUES, NEWEST_ITEMS = 200, 3
 """The search for new records visits this many values, and this many at the end of a container."""
 _WRAPPERS = ("uuid", "random", "secrets")
 """The modules whose functions the message names, instead of the source that they use."""
-_HARMLESS = ("logging", "structlog", "loguru", "importlib", "sentry_sdk", "opentelemetry")
+_HARMLESS = (
+    "logging", "structlog", "loguru", "importlib",
+    "sentry_sdk", "opentelemetry", "prometheus_client",
+)  # fmt: skip
 """The packages whose use of the clock does not reach the object."""
 _SUBSTITUTES = {"uuid": "comitia.uuid()", "time": "comitia.now()"}
 _SUBSTITUTES["datetime"] = "datetime.fromtimestamp(comitia.now(), UTC)"
@@ -131,18 +132,11 @@ def _stamped_fields(roots: list[Any], began_s: float) -> Iterator[tuple[str, str
             pending += islice(newest, NEWEST_ITEMS)
         elif not callable(value) and (attributes := attributes_of(value)):
             pending += attributes.values()
-            for name, factory in _factories(type(value)):
+            for name, default in fields(type(value)).items():
+                factory = default and default.factory
                 source = _source(factory.func if isinstance(factory, partial) else factory)
                 if began_s <= _seconds(attributes.get(name), source) <= time.time():
                     yield source, f"for the default of {type(value).__qualname__}.{name}"
-
-
-def _factories(kind: Any) -> Iterator[tuple[str, Any]]:
-    if issubclass(kind, msgspec.Struct):
-        fields = {each.name: each for each in msgspec.structs.fields(kind)}
-    else:
-        fields = getattr(kind, "__pydantic_fields__", getattr(kind, "__dataclass_fields__", {}))
-    return ((name, field.default_factory) for name, field in fields.items())
 
 
 def _seconds(value: Any, source: str) -> float:

@@ -6,13 +6,15 @@
 from __future__ import annotations
 
 import dataclasses
+import dis
+import enum
 import sys
 import types
 import typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from inspect import getattr_static
 from typing import Any, NamedTuple
 
@@ -35,19 +37,62 @@ class Default(NamedTuple):
     @property
     def is_constant(self) -> bool:
         """Whether all members get the same value, as from `list` or `lambda: defaultdict(int)`."""
-        factory = typing.get_origin(self.factory) or self.factory
-        if isinstance(factory, types.FunctionType):
-            return _returns_constant(factory)
-        return factory is None or factory in _CONSTANT_FACTORIES
+        return self.factory is None or _is_constant(self.factory)
+
+
+def _is_constant(value: Any) -> bool:
+    """Return whether `value` is a factory whose result depends on nothing but its arguments."""
+    value = typing.get_origin(value) or value
+    if isinstance(value, partial):
+        return not value.keywords and all(map(_is_constant, (value.func, *value.args)))
+    if isinstance(value, types.FunctionType):
+        return _returns_constant(value)
+    return isinstance(value, type) and _builds_constant(value)
+
+
+@cache
+def _builds_constant(kind: Any) -> bool:
+    if kind in _CONSTANT_FACTORIES or issubclass(kind, enum.Enum):
+        return True
+    hooks = getattr(kind, "__pydantic_decorators__", None)
+    if hooks is None:
+        is_generated = dataclasses.is_dataclass(kind) and _file_of(kind.__init__) == "<string>"
+        runs_own_code = not is_generated or hasattr(kind, "__post_init__")
+    else:
+        runs_own_code = (
+            getattr(kind, "__pydantic_custom_init__", True)
+            or kind.__pydantic_post_init__
+            or hooks.model_validators
+            or hooks.field_validators
+            or kind.model_config.get("validate_default")
+            or any(each.validate_default for each in kind.model_fields.values())
+        )
+    return not runs_own_code and all(each.is_constant for each in fields(kind).values() if each)
+
+
+def _file_of(function: Any) -> str:
+    return function.__code__.co_filename if isinstance(function, types.FunctionType) else ""
 
 
 @cache
 def _returns_constant(function: types.FunctionType) -> bool:
+    """Accept only the names of constant factories and enum members, also behind a dot."""
     code, scope = function.__code__, function.__builtins__ | function.__globals__
     has_inner_code = any(isinstance(each, types.CodeType) for each in code.co_consts)
     if code.co_argcount or code.co_freevars or has_inner_code:
         return False
-    return all(any(scope.get(name) is f for f in _CONSTANT_FACTORIES) for name in code.co_names)
+    named: list[Any] = []
+    for step in dis.get_instructions(code):
+        if step.opname == "LOAD_GLOBAL":
+            named.append(scope.get(step.argval))
+        elif step.opcode in dis.hasname:
+            owner = named.pop() if named and step.opname in ("LOAD_ATTR", "LOAD_METHOD") else None
+            is_scope = isinstance(owner, types.ModuleType | enum.EnumType)
+            named.append(getattr(owner, step.argval, None) if is_scope else None)
+    return all(
+        isinstance(each, enum.Enum) or (isinstance(each, type) and _builds_constant(each))
+        for each in named
+    )
 
 
 @cache

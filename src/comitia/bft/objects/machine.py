@@ -166,7 +166,7 @@ class BftObjectMachine(OpaqueObjectMachine):
         self.store = make if isinstance(make, CodeStore) else CodeStore(make)
         self.code = self.store.installed
         """The code that holds `object`."""
-        self.kind, self.own_version = self.code.kind, self.code.version
+        self.kind = self.code.kind
         self.initial = self.code.initial
         self.object = self.code.construct()
         self._stored: bytes | None = None  # in place of the object, while no code can load it

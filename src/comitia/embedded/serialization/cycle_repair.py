@@ -43,6 +43,8 @@ class CycleRepair:
         """The numbered values, to which references lead."""
         self.has_references = False
         """Whether the decoder has read a reference; until then there is no cycle."""
+        self.shortened: list[tuple[Any, list[Any]]] = []
+        """The mappings that have got fewer entries than they had, each with its stored keys."""
         self._watched: dict[int, _Contents] = {}  # by the id of the container
         self._placeholders: list[weakref.ref[_Placeholder]] = []
         self._tuples: dict[int, tuple[Any, Any]] = {}  # by id: a tuple, and its replacement
@@ -63,6 +65,8 @@ class CycleRepair:
             self._watched[id(container)] = _Contents(container, keys, values, None)
         else:
             self.watch(container, keys, values)
+        if values is not None and isinstance(container, dict) and len(container) < len(keys):
+            self.shortened.append((container, keys))
 
     def watch(self, container: Any, keys: list[Any], values: list[Any] | None = None) -> None:
         """Check at the end that the `keys` in `container` still have their present hashes."""
@@ -111,7 +115,7 @@ class CycleRepair:
         """After `finish`, raise ValueError if some object still keeps a placeholder."""
         if self._placeholders:
             kinds = [type(each) for each in self.values]
-            for table in (self.values, self._watched, self._tuples):
+            for table in (self.values, self.shortened, self._watched, self._tuples):
                 table.clear()
             for reference in self._placeholders:
                 if (placeholder := reference()) is not None:

@@ -37,7 +37,7 @@ from comitia.embedded.serialization.layout import (
     Classes,
     SchemaUsage,
 )
-from comitia.embedded.serialization.records import RecordReader
+from comitia.embedded.serialization.records import RecordReader, require_distinct_keys
 from comitia.embedded.serialization.reduction import (
     has_own_state,
     is_atom,
@@ -61,7 +61,10 @@ _UNBUILT = object()
 def decode(node: Node, classes: Classes, usage: SchemaUsage | None) -> Any:
     """Return the value of `node`."""
     repair = CycleRepair()
-    value = repair.finish(_Decoder(classes, usage, repair).run(node))
+    decoder = _Decoder(classes, usage, repair)
+    value = repair.finish(decoder.run(node))
+    if repair.shortened and classes.declares_fields:
+        require_distinct_keys(repair.shortened, decoder.readers)
     repair.check()
     return value
 
@@ -76,6 +79,11 @@ class _Decoder:
         """Each class with its attributes, and with a reader unless they fit it as they are."""
         self._paths: dict[str, Path] = {}  # by the name of a class
         self._pieces: dict[int, Any] | None = None
+        self.readers: list[RecordReader] = []
+
+    def _reader(self, name: str, kind: Any) -> RecordReader:
+        self.readers.append(RecordReader(name, kind, self._classes, self._usage))
+        return self.readers[-1]
 
     def run(self, root: Node) -> Any:
         waiting: list[tuple[Any, Iterator[Any], list[Any]]] = []
@@ -176,7 +184,7 @@ class _Decoder:
         declaration = next(iter(attributes.values()), None) if type(attributes) is dict else None
         fits = fields(kind).keys() == set(attributes) or not fields(kind)
         if not (fits and is_simple(kind)) or declaration or hasattr(kind, "__upgrade__"):
-            reader = RecordReader(name, kind, self._classes, self._usage)
+            reader = self._reader(name, kind)
             if type(attributes) is dict:
                 reader.declare(_declared(declaration) if declaration else attributes)
             if fits and is_simple(kind) and fields(kind) and not reader.differs:
@@ -228,7 +236,7 @@ class _Decoder:
         path: Path = self._converted
         if way != CONVERTED:
             kind: Any = self._classes.named(name)
-            reader = RecordReader(name, kind, self._classes, self._usage)
+            reader = self._reader(name, kind)
             if way == NEW and note and type(note) is bytes:
                 reader.declare(_declared(note))
             path = partial(self._build, reader)
@@ -392,7 +400,7 @@ def _model_setters(kind: Any) -> list[Callable[[Any, Any], None]]:
 
 
 def _declared(declaration: bytes) -> list[str]:
-    return declaration.decode().split(SEPARATOR)
+    return [name for name in declaration.decode().split(SEPARATOR) if name]
 
 
 def _is_row_of_values(state: Any) -> bool:

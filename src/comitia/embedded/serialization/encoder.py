@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cache
+from http import HTTPStatus
 from inspect import getattr_static
 from ipaddress import IPv6Address, IPv6Network
 from itertools import chain, count, repeat
@@ -487,12 +488,13 @@ class EntryCounter(Encoder):
 def _declaration(kind: Any, *omitted: str) -> bytes | None:
     """Return the names of the fields of `kind`, or else of its slots."""
     names = (name for name in declared(kind) or declared_attributes(kind) if name not in omitted)
-    return SEPARATOR.join(names).encode() or None
+    may_get_fields = is_model(kind) or hasattr(kind, "__match_args__")
+    return (SEPARATOR.join(names) or SEPARATOR * may_get_fields).encode() or None
 
 
 def _member_name(member: enum.Enum) -> str:
     """Return the name by which its class finds `member`; "" for one that `_missing_` has made."""
-    name = member._name_ or ""
+    name = "" if isinstance(member, HTTPStatus) else member._name_ or ""  # 3.13 has renamed some
     is_listed = isinstance(member, enum.Flag) or type(member).__members__.get(name) is member
     return name if is_listed else ""
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import enum
 import operator
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Iterable
 from functools import cache, reduce
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
@@ -41,6 +42,8 @@ class RecordReader:
         """Whether the class is known to have had other fields."""
         self.is_declared = self.is_unchanged = False
         """Whether `declare` has been called, and whether with the present fields in their order."""
+        self.has_converted = False
+        """Whether it has called `__upgrade__`, or has found a member by an alias."""
 
     def declare(self, former: Collection[str]) -> None:
         """Say which fields the class had when its instances were stored."""
@@ -61,6 +64,8 @@ class RecordReader:
         """Return an instance without attributes, or None if the class must have them at once."""
         if issubclass(self.kind, enum.Enum):
             raise LookupError(f"{self.kind.__qualname__} was no enum: give the enum another name")
+        if issubclass(self.kind, dict) and hasattr(self.kind, "__required_keys__"):
+            raise LookupError(f"{self.kind.__qualname__} was no TypedDict: give that another name")
         return None if is_row(self.kind) else self.kind.__new__(self.kind)
 
     def member(self, name: str) -> Any:
@@ -70,8 +75,9 @@ class RecordReader:
             raise LookupError(f"{label} was an enum: keep it, and give the new class another name")
         if self._usage is not None:
             self._usage.names.add((self._name, name))
-        if name in kind.__members__:
-            return kind[name]
+        if (found := kind.__members__.get(name)) is not None:
+            self.has_converted |= found._name_ != name
+            return found
         if issubclass(kind, enum.Flag) and "|" in name:
             parts = (kind(int(p, 0)) if p[0].isdigit() else self.member(p) for p in name.split("|"))
             return reduce(operator.or_, parts)
@@ -178,6 +184,7 @@ class RecordReader:
         added = (self._fields[name] for name in self._fields.keys() - former)
         is_needless = bool(former) and former <= self._fields.keys()
         is_needless = is_needless and all(each and each.is_constant for each in added)
+        self.has_converted = True
         try:
             given: Attributes = self.kind.__upgrade__(dict(stored))
         except (KeyError, AttributeError, TypeError, ValueError) as error:
@@ -224,6 +231,20 @@ class RecordReader:
             f"{kind.__qualname__}.{name} was not stored, and has {why}: give it a constant "
             f"default, or let {kind.__qualname__}.__upgrade__ compute it from the other fields"
         )
+
+
+def require_distinct_keys(
+    shortened: Iterable[tuple[Any, list[Any]]], readers: Iterable[RecordReader]
+) -> None:
+    """Refuse a mapping that has lost a value because a conversion has made two keys equal."""
+    if converted := sorted({each.kind.__qualname__ for each in readers if each.has_converted}):
+        for mapping, keys in shortened:
+            if len(mapping) < len(keys):
+                raise LookupError(
+                    f"after the change of {', '.join(converted)}, two keys of a stored dict are "
+                    f"equal ({Counter(keys).most_common(1)[0][0]!r:.100}), so it would lose a "
+                    "value: keep them distinct until a command or `upgrade` has merged the entries"
+                )
 
 
 def is_read_by_name(kind: Any) -> bool:

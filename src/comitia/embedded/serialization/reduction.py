@@ -97,7 +97,7 @@ def lists_fields(kind: Any) -> bool:
     """
     state = kind.__getstate__
     module = getattr(state, "__module__", None)
-    return module == "dataclasses" or (
+    return module in ("dataclasses", "pydantic.dataclasses") or (
         hasattr(kind, "__attrs_attrs__") and state.__name__ == "slots_getstate"
     )
 

@@ -209,7 +209,7 @@ class Serializer:
         """Return the name under which the class `kind` is stored.  Raises SerializationError."""
         if kind is self.root:
             return ":"
-        module, name = kind.__module__, kind.__qualname__
+        module, name = _public(kind.__module__), kind.__qualname__
         if "<locals>" in name:
             if not issubclass(kind, BaseException):
                 raise SerializationError(
@@ -230,7 +230,7 @@ class Serializer:
         if "[" in path:
             origin = self.named(f"{module}:{path.partition('[')[0]}")
             return parametrized(origin, path, self._home)
-        module = (module or self._home).replace("pathlib._local", "pathlib")  # of Python 3.13
+        module = _public(module or self._home)
         try:
             return self._found(module, path, name in CURRENT_NAMES)
         except LookupError:
@@ -313,6 +313,11 @@ class ReleasedReader(Serializer):
         if not super()._may_import(module):
             self.foreign_modules.add(module)
         return True
+
+
+def _public(module: str) -> str:
+    """Return the name that `module` has in every version of Python."""
+    return "pathlib" if module == "pathlib._local" else module
 
 
 def _schema(kind: Any) -> str:
