@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from asyncio import run_coroutine_threadsafe
 
 import pytest
 from programs import release
@@ -11,6 +12,7 @@ from timeouts import copy_in_use
 import comitia
 from comitia.embedded.chance_watch import WATCHED_CALLS
 from comitia.embedded.machine import ObjectMachine
+from comitia.embedded.proxy import access_to
 from comitia.embedded.snapshot_schedule import SnapshotSchedule
 from comitia.system.logging import Logger
 
@@ -141,3 +143,25 @@ def test_a_replay_with_another_reply_says_so(tmp_path, monkeypatch, caplog, outc
         comitia.close(comitia.open(moved_down, tmp_path / "killed"))
         told = "Jobs.add has given another reply than the acknowledged one to 3 of its calls"
         assert [each[: len(told)] for each in errors(caplog)] == [told] * (tax == "21")
+
+
+@pytest.mark.heavy
+def test_a_reply_that_shared_a_constant_before_the_snapshot_counts_as_the_same(
+    tmp_path, monkeypatch, caplog
+):
+    monkeypatch.setattr(SnapshotSchedule, "review", lambda self: None)
+    monkeypatch.setenv("TAX", "19")
+    outcome = "self.jobs.append(EPOCH)\n        return self.jobs, os.environ['TAX']"
+    changes = ("self.jobs.append(0)", outcome), ("class Jobs", "EPOCH = date.min\nclass Jobs")
+    kind = jobs("0", "list", *changes).Jobs
+    with comitia.open(kind, tmp_path / "running") as opened, comitia.within(60):
+        opened.add()
+        member = access_to(opened).member
+        assert run_coroutine_threadsafe(member._snapshots.finish(), member._loop).result()
+        opened.add()
+        copy_in_use(tmp_path / "running", tmp_path / "killed")
+    for tax in ("21", "19"):
+        caplog.clear()
+        monkeypatch.setenv("TAX", tax)
+        comitia.close(comitia.open(kind, tmp_path / "killed"))
+        assert len(errors(caplog)) == (tax == "21")

@@ -56,6 +56,7 @@ from comitia.embedded.serialization import (
     Serializer,
     TooManyEntries,
 )
+from comitia.embedded.serialization.layout import REF
 from comitia.embedded.upgrades import MISSING_ATTRIBUTE, attribute_names, run_upgrade
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
@@ -78,6 +79,8 @@ NOT_EXECUTED = b"?"
 """The prefix of the reply to a command that was not executed; the reason follows it."""
 NO_KEYWORDS = msgspec.msgpack.encode(None)
 """The KWARGS of most calls."""
+_REFERENCE = msgspec.msgpack.encode((REF, 0))[:-1]
+"""Occurs in each reply that has the same value twice."""
 NO_UPGRADE = b"-"
 """The signature in a LEVEL command whose proposer's class has no `upgrade`."""
 FIRST_FEATURE_LEVEL = 5
@@ -267,11 +270,22 @@ class ObjectMachine:
         """Record a reply to a caller of this member, or compare a replay's with that record."""
         if type(reply) is not bytes:
             return
-        checksum = crc32(without_origin(reply) if reply[:1] == b"!" else reply)
         if not self.code.is_replaying:
+            checksum = self._checksum(reply, by_value=_REFERENCE in reply)
             executed.record_reply(self._number, self.time_ms, checksum)
-        elif executed.reply_differs(self._number, self.time_ms, checksum):
+            return
+        differs = partial(executed.reply_differs, self._number, self.time_ms)
+        if all(differs(self._checksum(reply, by_value)) for by_value in (False, True)):
             self.code.on_other_reply(f"{self.kind.__qualname__}{word.decode()}", self.time_ms)
+
+    def _checksum(self, reply: bytes, by_value: bool) -> int:
+        """`by_value` ignores shared constants: a restored object has its own copies of them."""
+        if by_value and reply[:1] in (b"=", b"!"):
+            entries = MAX_INLINE_ENTRIES + len(reply)  # copies of copies may grow exponentially
+            with suppress(BaseException):  # the program's own methods may raise anything
+                value = self.serializer.unpack(reply[1:])
+                reply = reply[:1] + self.serializer.pack(value, entries, by_value=True)
+        return crc32(without_origin(reply) if reply[:1] == b"!" else reply)
 
     def _execute(self, command: Command) -> Reply:
         if command[0].startswith(b"."):
