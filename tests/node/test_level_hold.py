@@ -77,6 +77,12 @@ def test_the_status_says_whether_there_is_a_way_back(levels, is_open, advice) ->
     assert advice in report.advice and bool(advice) == bool(report.advice)
 
 
+def test_the_status_does_not_take_a_held_member_that_is_down_for_an_older_one() -> None:
+    down = SimpleNamespace(node=2, level=5, connected=False)
+    found = {1: SimpleNamespace(level=6, feature_levels=MemberLevels(5, 6, 5), peers=[down])}
+    assert different_levels(found, (1, 2)) == []
+
+
 def test_the_status_does_not_call_the_version_of_a_class_a_feature_level() -> None:
     levels = MemberLevels(6, 6)
     found = {id: SimpleNamespace(level=id, feature_levels=levels, peers=[]) for id in (3, 4)}

@@ -99,7 +99,7 @@ SECOND, THIRD = 2_001_000, 2_002_000
 MISDIRECTED = "n{} is not at its address: n2 answers there; correct it"
 
 
-def health_with(voters, learners=(), troubles=(), answering=(), **fields):
+def health_with(voters, learners=(), troubles=(), answering=(), former_ids=(), **fields):
     """`answering` has the fields of further nodes; the number in its name gives each its host."""
     troubles, members = dict(troubles), (*voters, *learners)
 
@@ -108,7 +108,7 @@ def health_with(voters, learners=(), troubles=(), answering=(), **fields):
             PeerStatus(
                 node=other, address=f"host{name_number(other)}:7101", http=None,
                 connected=other not in troubles, refused=troubles.get(other), rtt_ms=1, dropped=0,
-                wrong_address=troubles.get(other),
+                wrong_address=troubles.get(other), former_ids=dict(former_ids).get(other, ()),
             )
             for other in members if other != id
         ]  # fmt: skip
@@ -118,7 +118,7 @@ def health_with(voters, learners=(), troubles=(), answering=(), **fields):
             committed=0, applied=0, snapshot=0, facts={}, doors={}, protocol="raft", tolerates=1,
             peers=peers, sync_p50_ms=0, sync_p99_ms=0, disk=None, log_bytes=0, now_ms=0,
             troubles={f"n{n}": why for n, why in troubles.items()},
-            address=f"host{name_number(id)}:7101", **common | own,
+            **{"address": f"host{name_number(id)}:7101"} | common | own,
         )  # fmt: skip
 
     found = {id: status(id) for id in members if id not in troubles}
@@ -141,6 +141,13 @@ def test_a_second_lost_disk_has_one_note_and_one_remedy_under_the_machines_name(
 def test_a_machine_that_is_back_on_its_first_disk_must_start_empty(answering):
     found = health_with((1, 3, SECOND), (), {SECOND: MISDIRECTED.format(SECOND)}, answering)
     assert [each.steps for each in found.remedies] == [(Step("start empty", 2), replace(2))]
+
+
+@pytest.mark.parametrize("answering", [{}, {2: {"outside": "n2 was removed", "address": ""}}])
+def test_so_must_one_that_an_older_version_has_renamed(answering):
+    found = health_with((1, 3, 4), (), {4: MISDIRECTED.format(4)}, answering, {4: (2,)})
+    assert found.notes == ["n4 runs on another disk than the one with its votes"]
+    assert [each.steps for each in found.remedies] == [(Step("start empty", 4), replace(4))]
 
 
 def test_an_unused_id_is_removed_and_not_the_sound_member_of_that_name():

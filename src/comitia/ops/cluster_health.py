@@ -146,7 +146,14 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
     stale_nodes = sorted({each for status in found.values() for each in status.revenants})
     served = summarize_services(found, reference)
     data = agreement_of(found, reference)
-    others = {id: s for id, s in found.items() if predecessor_of(reference, s) not in advice.lost}
+    reverted = {
+        id for peer in reference.peers if peer.node in advice.lost for id in peer.former_ids
+    }
+    others = {
+        id: status
+        for id, status in found.items()
+        if id not in reverted and predecessor_of(reference, status) not in advice.lost
+    }
     notes = [
         *data.disputes,
         *map(copies.describe, copies.impaired),
@@ -506,7 +513,8 @@ def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) 
     This can happen even if they all report the same software version.
     """
     # A member of an older version reports its level only to its peers.
-    levels = {p.node: p.level for s in found.values() for p in s.peers if p.level is not None}
+    running = (peer for status in found.values() for peer in status.peers if peer.connected)
+    levels = {peer.node: peer.level for peer in running if peer.level is not None}
     levels |= {id: status.level for id, status in found.items() if status.level is not None}
     highest = max(levels.values(), default=0)
     lower = [f"n{id}: {levels[id]}" for id in members if levels.get(id, highest) < highest]

@@ -22,9 +22,11 @@ def has_lost_data(id: int, reason: str | None) -> bool:
     return re.search(rf"{Step('members replace', id)}\b", reason or "") is not None
 
 
-def has_earlier_disk(id: int, reason: str) -> bool:
+def has_earlier_disk(reference: NodeStatus, id: int, reason: str) -> bool:
     """Return whether `reason` says that the machine of member `id` answers under an earlier ID."""
     other = answering_instead(reason, id)
+    if any(peer.node == id and other in peer.former_ids for peer in reference.peers):
+        return True  # also if an older version has renamed the machine
     return other is not None and other < id and name_number(other) == name_number(id)
 
 
@@ -71,7 +73,7 @@ class RecoveryAdvice:
         self.lost = self._superseded | {
             id
             for id, why in troubles.items()
-            if has_lost_data(id, why) or has_earlier_disk(id, why)
+            if has_lost_data(id, why) or has_earlier_disk(reference, id, why)
         }
         """The members that can never vote again."""
         connected = {peer.node for peer in reference.peers if peer.connected}

@@ -93,6 +93,14 @@ def test_a_restart_at_the_same_address_announces_nothing_and_keeps_the_former_on
     assert book.entries == (AddressEntry(1, new.peer, stamp=101, former=old.peer),)
 
 
+def test_the_book_tells_the_ids_that_a_machine_had_with_its_earlier_disks(tmp_path):
+    at, book = Address("host", 1), AddressBook(tmp_path / "book", [])
+    first, present = AddressEntry(2, at, gone=True), AddressEntry(6, at, listed=2)
+    earlier = [AddressEntry(id, at, gone=True, listed=name) for id, name in ((4, 2), (5, 3))]
+    book.merge([first, present, *earlier])
+    assert book.former_ids(present) == (2, 4) and book.former_ids(first) == ()
+
+
 def test_a_peer_whose_name_leads_nowhere_any_more_is_dialled_where_it_dials_from(
     tmp_path, monkeypatch
 ):

@@ -64,6 +64,8 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     """The services that the peer cannot serve."""
     wrong_address: str | None = None
     """Advice, without its subject, if this node dials an address that does not lead to the peer."""
+    former_ids: tuple[int, ...] = ()
+    """The IDs that the peer's machine had with its earlier disks."""
 
 
 class NodeStatus(msgspec.Struct, kw_only=True):
@@ -259,6 +261,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 rtt_ms=links.rtt_ms.get(entry.id),
                 refused=links.refusals.get(entry.id),
                 wrong_address=links.wrong_address(entry.id),
+                former_ids=links.book.former_ids(entry),
                 dropped=links.dropped[entry.id],
                 committed=report.committed if (report := links.reports.get(entry.id)) else None,
                 certificate=None if report is None else certificate_advice(report),

@@ -79,6 +79,13 @@ class AddressBook:
         entry = self._entries.get(id)
         return None if entry is None or entry.gone else entry
 
+    def former_ids(self, entry: AddressEntry) -> tuple[NodeId, ...]:
+        """Return the IDs that the machine of `entry` had before it lost a disk."""
+        if not entry.listed:
+            return ()
+        later = (each.id for each in self.entries if each.gone and each.listed == entry.listed)
+        return (entry.listed, *later)
+
     def configures(self, id: NodeId) -> bool:
         """Return whether this node's configuration lists an address for the node `id`."""
         return id in self._configured
