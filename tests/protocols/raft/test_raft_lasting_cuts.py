@@ -109,11 +109,13 @@ def test_who_lacks_what_most_others_hold_cannot_lead_though_nobody_else_reaches_
 
 @pytest.mark.slow
 def test_without_pre_vote_and_check_quorum_a_cut_makes_elections_endless() -> None:
-    """In 38 of the 64 cuts; these two show that the tests above can fail, and need not."""
+    """So the tests above can fail, and need not."""
 
     def endless(*cut: Link) -> bool:
         world = after(cut, pre_vote=False, check_quorum=False, reads="index")
         return elections_are_endless(world)
 
-    assert endless((1, 3), (3, 1))  # n1 leads, and n3 asks n2 for ever
+    assert endless((1, 3), (2, 3))  # n3 hears nobody, and its requests depose every leader
     assert not endless((2, 3), (3, 2))
+    # n2 refuses n3 its vote without restarting its timer (figure 3.1), so it wins, and reaches all.
+    assert not endless((1, 3), (3, 1))
