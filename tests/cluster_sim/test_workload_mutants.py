@@ -52,6 +52,15 @@ def simulate(seed, service, faults, seconds, **changes):
     return run(protocols.load("raft"), draw_plan(seed, settings)._replace(**changes))
 
 
+def violation_among_models(seed, service, faults):
+    """The client that revokes rights has no model.  If it ends a run, repeat that without it."""
+    result = simulate(seed, service, faults, 8, mix=MODELS)
+    if result.violation and result.violation.invariant == "rights":
+        others = tuple(number for number, kind in result.clients if kind != "RevocationClient")
+        result = simulate(seed, service, faults, 8, mix=MODELS, clients=others)
+    return result.violation
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("mix", [MODELS, RANDOM])
 @pytest.mark.parametrize("service", WORKLOADS)
@@ -73,7 +82,7 @@ def test_the_clients_of_a_model_find_a_mutant(name):
     service, faults, owner, method, old, new = MUTANTS[name]
     with Mutant(name, edited(name, getattr(owner, method), old, new).attributes, owner).patched():
         for seed in range(SEEDS):
-            if violation := simulate(seed, service, faults, 8, mix=MODELS).violation:
+            if violation := violation_among_models(seed, service, faults):
                 print(f"{name}: seed {seed}: {violation.text[:300]}")
                 assert violation.invariant in ("model", "watches", "atomicity"), violation
                 return
