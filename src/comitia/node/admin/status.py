@@ -28,6 +28,7 @@ from comitia.node.member_names import free_number, is_handed_out, member_called
 from comitia.node.quorum_support import majorities_only
 from comitia.quorums import ExpressedSystem, threshold
 from comitia.quorums.rules import system_of
+from comitia.system import seams
 from comitia.system.operator_statistics import Summary, Usage
 
 if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
@@ -239,7 +240,8 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         protocol=host.protocol.name,
         version=__version__,
         build=build_id(),
-        extension=extension.described(),
+        # In the simulator, one seed sends the same bytes with every installation.
+        extension=extension.described() if seams.simulator is None else "",
         role=view.role,
         epoch=view.epoch,
         led=isinstance(host.node, Replica),
