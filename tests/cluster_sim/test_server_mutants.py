@@ -11,10 +11,13 @@ from typing import Any, NamedTuple
 import pytest
 
 from comitia import protocols
-from comitia.cluster_sim.plan import ClusterSettings, draw_plan, parse_faults
+from comitia.cluster_sim.cluster import CHECKS
+from comitia.cluster_sim.lease_checks import LeaseChecks
+from comitia.cluster_sim.plan import ClusterSettings, Plan, draw_plan, parse_faults
 from comitia.cluster_sim.run import run
 from comitia.engine.couchdb.views import store as index_store
 from comitia.engine.database import Database
+from comitia.engine.pages.files import File
 from comitia.engine.pages.snapshot import OldImages
 from comitia.frontends.etcd.reads import ReadService
 from comitia.frontends.etcd.watch_events import WatchIndex
@@ -244,7 +247,7 @@ RECOVERY_CASES = [
     Case(
         "a write leaves the cached reductions of a view as they are",
         index_store, changed(index_store.apply, "if index.complete_seq:", "if False:"),
-        ("views",), "couchdb", "crash",
+        ("views",), "couchdb", "all",
     ),
     Case(
         "the name of a new log segment is not synced",
@@ -264,17 +267,31 @@ RECOVERY_CASES = [
     Case(
         "damage inside the log is taken for its end",
         wal, changed(wal.read_frames, "if end is None and", "if False and"),
-        (), "redis", "all",
+        (), "redis", "damaged-sector", first_seed=47,
+    ),
+    Case(
+        "a journal is trusted after a failed sync",
+        File, {"write_again": lambda self: None},
+        (), "sql", "io-error", first_seed=24,
     ),
 ]  # fmt: skip
+
+
+def may_show(case: Case, plan: Plan) -> bool:
+    """A run takes seconds, so a search skips those that lack the case's service or its fault."""
+    if case.invariants and plan.mix != HISTORIES:
+        return False  # the other clients have other invariants
+    faults = {"all", "none", *(fault.kind for fault in plan.faults)}
+    is_for_all_services = case.service == "locks"  # leases and batches are the shared layer's
+    return case.faults in faults and (is_for_all_services or plan.service == case.service)
 
 
 def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
     raft = protocols.load("raft")
     for seed in (*range(case.first_seed, SEEDS), *range(case.first_seed)):
         plan = draw_plan(seed, settings)
-        if case.invariants and plan.mix != HISTORIES:
-            continue  # the other clients have other invariants
+        if not may_show(case, plan):
+            continue
         with Mutant(case.says, case.attributes, case.owner).patched():
             violation = run(raft, plan).violation
         if violation and (not case.invariants or violation.invariant in case.invariants):
@@ -286,7 +303,7 @@ def first_seed_that_kills(case: Case, settings: ClusterSettings) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case, monkeypatch) -> None:
-    if {"replies", "linearizability", "lease-kept"} & {*case.invariants}:
+    if {"replies", "linearizability", "lease-kept", "prompt-renewals"} & {*case.invariants}:
         monkeypatch.setattr("comitia.cluster_sim.cluster.CHECKS", ())  # the clients need no help
     settings = ClusterSettings(parse_faults(case.faults), nodes=3, service=case.service)
     print(first_seed_that_kills(case, replace(settings, seconds=6)))
@@ -294,7 +311,10 @@ def test_a_mutant_is_killed_by_the_faults_that_concern_it(case: Case, monkeypatc
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("case", CASES[:4], ids=str)
-def test_a_released_fault_is_found_with_the_default_settings(case: Case) -> None:
+def test_a_released_fault_is_found_with_the_default_settings(case: Case, monkeypatch) -> None:
+    if "lease-kept" in case.invariants:  # `lease-term` would end each run before a client notices
+        checks = tuple(each for each in CHECKS if each is not LeaseChecks)
+        monkeypatch.setattr("comitia.cluster_sim.cluster.CHECKS", checks)
     print(first_seed_that_kills(case._replace(first_seed=0), ClusterSettings()))
 
 

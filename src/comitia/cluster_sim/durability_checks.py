@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -12,6 +12,9 @@ from typing import Any
 from comitia.cluster_sim.hooks import HostObserver, add_hook
 from comitia.cluster_sim.member_checks import ClusterHistory
 from comitia.cluster_sim.world import World
+from comitia.engine.database import Database
+from comitia.engine.executor import Executor
+from comitia.engine.messages import EngineCommand
 from comitia.kernel import Slot
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.host import Host
@@ -108,3 +111,33 @@ def check_renames(world: World) -> None:
         rename(source, target, **options)
 
     add_hook(world, os, "rename", checked)
+
+
+def check_databases(world: World) -> None:
+    """From now on, check the commits and the syncs of the engines' SQLite files."""
+    execute_batch, sync = Executor.execute_batch, Database.sync
+
+    def checked_batch(self: Executor, commands: Sequence[EngineCommand]) -> list[Any]:
+        commits = 0
+
+        def count() -> bool:
+            nonlocal commits
+            commits += 1
+            return False  # SQLite goes on with the commit
+
+        self.database.writer.set_commit_hook(count)
+        results = execute_batch(self, commands)
+        if commits > 1 and world.running.alive:
+            text = f"commits rows apart from their position, in {self.database.path}"
+            world.fail("exactly-once", f"the engine of {world.running.machine.name} {text}")
+        return results
+
+    def checked_sync(self: Database) -> None:
+        sync(self)
+        machine = world.running.machine
+        for path in (self.path, self._wal) if world.running.alive else ():
+            if machine.disk and (lost := machine.disk.unsynced(path, with_name=True)):
+                world.fail("durable-files", f"{machine.name} relies on the unsynced {lost}")
+
+    Executor.execute_batch = checked_batch  # type: ignore[method-assign]
+    Database.sync = checked_sync  # type: ignore[method-assign]

@@ -25,7 +25,7 @@ def check_page_stores(cluster: SimulatedCluster) -> None:
 
     def require_synced(*owners: Journal | MainFile) -> None:
         machine = world.running.machine
-        for each in owners if is_sound() else ():
+        for each in owners if world.running.alive else ():  # also after a sync has failed
             for file in (
                 (each.file,) if isinstance(each, Journal) else (each.pages, each._checksums)
             ):

@@ -28,7 +28,7 @@ from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
 from comitia.cluster_sim.byzantine.organisations import Consortium
 from comitia.cluster_sim.byzantine.script import run_script
 from comitia.cluster_sim.cluster import SimulatedCluster
-from comitia.cluster_sim.durability_checks import check_renames
+from comitia.cluster_sim.durability_checks import check_databases, check_renames
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.hooks import check_hooks_were_called
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
@@ -360,6 +360,7 @@ async def _main(
         cluster.checks_members = True
         check_engine_results(cluster.world)
         check_renames(cluster.world)
+        check_databases(cluster.world)
         check_page_stores(cluster)
         if workload is not None:
             cluster.hurry_clients = partial(_hurry, workload)

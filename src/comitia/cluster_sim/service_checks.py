@@ -17,6 +17,8 @@ from comitia.service.replicated import ReplicatedService
 
 PURE_READERS = (b"etcd", b"zookeeper")
 """The state machines whose reads depend on nothing but the replicated state."""
+MAX_WORK_S = 1.0
+"""The most work that a member may have in flight, since a renewal may wait for all of it."""
 
 
 class ServiceChecks(HostObserver):
@@ -39,6 +41,7 @@ class ServiceChecks(HostObserver):
         self._after(service.replies, "fail", self._failed, mark="hook.batch-failed")
         self._after(service.sessions, "execute", self._executed, mark="hook.batch-executed")
         self._after(service.sessions, "encode", self._copy_made, mark="hook.batch-encoded")
+        self._after(service.replies, "executed", self._check_work, mark="hook.batch-measured")
         self._after(service._proposals, "_send", self._sent, mark="hook.batch-sent")
         self._after(service._proposals, "refused", self._copy_refused, mark="hook.copy-refused")
         self._after(
@@ -86,6 +89,12 @@ class ServiceChecks(HostObserver):
     def _sent(self, _: None, outgoing: InFlightBatch) -> None:
         self._ids[outgoing.pending] = id = self._id(outgoing)
         self._history.calls[id] = outgoing.pending
+
+    def _check_work(self, *_: object) -> None:
+        """Unlike the clients' measurements, this needs no moment without other faults."""
+        work_s = self._service.intake.commands * self._process.machine.command_s
+        if work_s > MAX_WORK_S:
+            self._fail("prompt-renewals", f"has {work_s:.1f} s of work in flight")
 
     def _copy_made(self, _: bytes, batch: Batch) -> None:
         self._history.copies[batch.origin, batch.incarnation, batch.sequence] += 1
