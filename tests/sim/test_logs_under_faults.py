@@ -8,6 +8,7 @@ from replicated_logs import LOGS, every_log
 
 from comitia import protocols
 from comitia.kernel.lagging_members import LaggingMembers
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.host import Host
 from comitia.sim.run import Settings, simulate
 from comitia.sim.simulation import Simulation
@@ -23,6 +24,17 @@ def test_a_log_keeps_its_promises_and_recovers_under_all_faults(protocol: str) -
         assert outcome.failure is None, str(outcome.failure)
         served += outcome.served
     assert served > 20 * 10, "clients were served, so something was tested"
+
+
+@pytest.mark.slow
+@every_log
+def test_a_log_survives_crashes_at_its_commits(protocol: str) -> None:
+    settings, crashes = Settings(faults=parse_faults("all,crash-at-commit")), 0
+    for seed in range(10):
+        outcome = simulate(protocols.load(protocol), seed, settings)
+        assert outcome.failure is None, str(outcome.failure)
+        crashes += outcome.struck.get("crash-at-commit", 0)
+    assert crashes > 10
 
 
 @pytest.mark.heavy

@@ -21,6 +21,7 @@ from comitia.quorums.rules import rule_describing
 from comitia.sim.faults.aimed import draw_aimed_faults
 from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.catalogue import Tool, current_name, released_name
+from comitia.sim.faults.crash_at_commit import CrashAtCommit
 from comitia.sim.faults.kinds import (
     ALL,
     LASTING,
@@ -221,7 +222,9 @@ def build(
         sim.injector.start_quorum_operator = partial(QuorumOperator(sim).run, protocol.quorum_needs)
     if "system" in user_options:  # faults must leave one of its quorums, and not a majority
         sim.injector.quorums.requested = [rule_describing(user_options["system"])]
-    if reads_view(protocol, settings) and (aimed := draw_aimed_faults(sim, faults)):
+    if "crash-at-commit" in faults:
+        sim.aim_faults = CrashAtCommit(sim).on_step
+    elif reads_view(protocol, settings) and (aimed := draw_aimed_faults(sim, faults)):
         sim.aim_faults = aimed.on_step
     if protocol.leader_invariants:
         sim.trusted_view = protocol.view

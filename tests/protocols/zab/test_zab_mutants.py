@@ -28,12 +28,15 @@ LOSSY = replace(
     OFTEN, faults=parse_faults("network,crash,blackout,sync,transfer,compact"), steps=1500, nodes=3
 )
 SLOW_DISK = replace(
-    OFTEN, faults=parse_faults("crash,blackout,sync,slow-disk,loss,clog"), nodes=3, liveness=False
+    OFTEN,
+    faults=parse_faults("crash,blackout,crash-at-commit,sync,slow-disk,loss,clog"),
+    nodes=3,
+    liveness=False,
 )
 """Without liveness: a follower that acknowledged what it then lost waits for it in vain as well."""
 HANDED_OVER = replace(
     OFTEN,
-    faults=parse_faults("crash,blackout,sync,slow-disk,partition,transfer"),
+    faults=parse_faults("crash,blackout,crash-at-commit,sync,slow-disk,partition,transfer"),
     nodes=3,
     steps=1500,
     liveness=False,

@@ -220,9 +220,12 @@ FOUND_BY_SIMULATION = [
         "has more of this epoch than its leader",
     ),
     (bugs.Zookeeper4785, "crash,blackout,sync,slow-disk,loss,clog", "PrimaryIntegrity"),
-    (bugs.Zookeeper4925, "crash,sync,slow-disk,loss,partition,flap", "TotalOrder"),
+    (bugs.Zookeeper4925, "crash,crash-at-commit,sync,slow-disk,loss,partition,flap", "TotalOrder"),
 ]
-"""Each with the faults that it needs, and the violated invariant or the error's text."""
+"""Each with the faults that it needs, and the violated invariant or the error's text.
+
+A hole of 4925 within an epoch violates PrimaryOrder; only TotalOrder sees one at an epoch's end.
+"""
 
 
 def of(server: type[ZabServer]) -> Protocol:

@@ -23,6 +23,7 @@ CATALOGUE: Final = {
     "restart": {Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
     "power-loss": {Tool.CLUSTER, Tool.APPLICATIONS},
     "blackout": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE},
+    "crash-at-commit": {Tool.SIMULATOR},
     "outage": {Tool.CLUSTER},
     "zone-loss": {Tool.SIMULATOR, Tool.CLUSTER},
     "minority": {Tool.SIMULATOR},
