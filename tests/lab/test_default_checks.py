@@ -13,6 +13,7 @@ from comitia.kernel import replace as changed
 from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import Settings, simulate
 from comitia.sim.seed_summary import Tally, notes_on
+from pages.mutant_tables import check_row
 
 MISTAKES = {
     "term is volatile": "MonotoneEpochs",
@@ -22,6 +23,15 @@ MISTAKES = {
     "no restriction": "LeaderCompleteness",
     "always truncates": "AcknowledgedNeverLost",
 }
+ROWS = {
+    "term is volatile": "the term is forgotten in a crash",
+    "vote is volatile": "the vote is forgotten in a crash",
+    "stale votes count": "a vote of an older term counts",
+    "step down clears the vote": "a step down clears the vote",
+    "no restriction": "a vote ignores the candidate's log",
+    "always truncates": "a follower always truncates its log",
+}
+"""The names of the mistakes in docs/mutants.md."""
 SEEDS = 100
 
 
@@ -41,22 +51,28 @@ def first_failure(protocol):
     return next(outcome for outcome in outcomes if outcome.failure)
 
 
+def cell(failure):
+    return f"seed {failure.seed}, {failure.invariant}"
+
+
 @pytest.mark.slow
 @pytest.mark.variants_in_ci("step down clears the vote")
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_the_default_faults_turn_a_classic_mistake_into_harm(load, mistake):
+def test_the_default_faults_turn_a_classic_mistake_into_harm(load, mistake, request):
     outcome = first_failure(load(mistake))
     print(f"{mistake}: {outcome.failure}; warnings: {', '.join(outcome.warnings)}")
     assert outcome.failure.invariant not in MISTAKES.values()
+    check_row("own", ROWS.values(), ROWS[mistake], (cell(outcome.failure), None), request)
 
 
 @pytest.mark.slow
 @pytest.mark.variants_in_ci("term is volatile", "no restriction", "always truncates")
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_protocol_that_vouches_for_its_view_fails_at_the_broken_rule(load, mistake):
+def test_a_protocol_that_vouches_for_its_view_fails_at_the_broken_rule(load, mistake, request):
     failure = first_failure(load(mistake, leader_invariants=True)).failure
     print(f"{mistake}: {failure}")
     assert failure.invariant == MISTAKES[mistake]
+    check_row("own", ROWS.values(), ROWS[mistake], (None, cell(failure)), request)
 
 
 @pytest.mark.slow

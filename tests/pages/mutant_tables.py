@@ -1,17 +1,13 @@
-"""Maintains the tables in docs/mutants.md: what each mutant violated, after how many seeds.
+"""Keeps the tables in docs/mutants.md true: the test that catches a mutant checks its row.
 
-The test that kills a mutant writes its row when it runs with `--regenerate`:
-
-    pytest -m "not campaign" -k "mutant or finds_it" --regenerate \\
-        tests/sim tests/protocols
-
-Otherwise the test only checks that the row exists, so a figure may come from an older run.
+A change of a protocol or of the simulator may change the figures.  Then run the failing tests again
+with `--regenerate`, in one process, and they write their rows.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import pytest
@@ -21,54 +17,62 @@ from comitia.sim.mutants import Mutant
 from comitia.sim.run import Failure, Settings
 
 PAGE = Path(__file__).parents[2] / "docs" / "mutants.md"
-HEAD = "| what is broken | faults | what showed it | seeds |\n|---|---|---|---|\n"
 
 
-def known(protocol: str, mutant: Mutant, request: pytest.FixtureRequest) -> int | None:
-    """Return the seed that killed `mutant` when its row was written; it usually still does.
+def known(table: str, mutant: Mutant, request: pytest.FixtureRequest) -> int | None:
+    """Return the seed that kills `mutant` according to its row.
 
     Return None under `--regenerate`, so that the seeds are tried from the first one.
     """
+    row = None if request.config.getoption("--regenerate") else _read(table)[1].get(str(mutant))
+    return None if row is None else int(row[-1].replace(",", "")) - 1
+
+
+def _read(table: str) -> tuple[re.Match[str], dict[str, list[str]]]:
+    """Return where the rows of `table` are in the page, and their other cells by their first."""
+    found = re.search(rf"<!-- mutants: {table} -->\n.*\n.*\n((?:\|.*\n)*)", PAGE.read_text())
+    assert found is not None, f"{PAGE.name} has no table `{table}`"
+    rows = (line[2:-2].split(" | ") for line in found[1].splitlines())
+    return found, {name: cells for name, *cells in rows}
+
+
+def check_row(
+    table: str,
+    mutants: Iterable[Mutant | str],
+    mutant: Mutant | str,
+    cells: Sequence[object],
+    request: pytest.FixtureRequest,
+) -> None:
+    """Check that the row of `mutant` has `cells`, or write it with `--regenerate`.
+
+    The rows of `table` follow the order of `mutants`.  A cell that is None stays as it is.
+    """
+    (found, rows), names = _read(table), [*map(str, mutants)]
+    written = rows.get(str(mutant), ["?"] * len(cells))
+    expected = [
+        old if new is None else f"{new:,}" if isinstance(new, int) else str(new)
+        for old, new in zip(written, cells, strict=True)
+    ]
     if request.config.getoption("--regenerate"):
-        return None
-    row = _table(protocol)[2].get(mutant.description)
-    return None if row is None else int(row.split(" | ")[3].removesuffix(" |").replace(",", "")) - 1
-
-
-def _table(protocol: str) -> tuple[str, re.Match[str], dict[str, str]]:
-    """Return the page, where the table of `protocol` is in it, and its rows by what is broken."""
-    text = PAGE.read_text()
-    found = re.search(rf"(<!-- mutants: {protocol} -->\n)((?:\|.*\n)*)", text)
-    assert found is not None, f"{PAGE.name} has no place for the mutants of {protocol}"
-    rows = {row.split(" | ")[0].removeprefix("| "): row for row in found[2].splitlines()[2:]}
-    return text, found, rows
+        rows[str(mutant)] = expected
+        lines = "".join(f"| {' | '.join([n, *rows[n]])} |\n" for n in names if n in rows)
+        PAGE.write_text(found.string[: found.start(1)] + lines + found.string[found.end(1) :])
+    else:
+        assert written == expected, f"{PAGE.name} is outdated: run this test with --regenerate"
+        assert [*rows] == names, f"{PAGE.name} has other mutants: run this test with --regenerate"
 
 
 def tell(
-    protocol: str,
+    table: str,
     mutants: Sequence[Mutant],
     mutant: Mutant,
     settings: Settings,
     failure: Failure,
     request: pytest.FixtureRequest,
 ) -> None:
-    """Check that the table of `protocol` has a row for `mutant`, or write it with `--regenerate`.
-
-    The table's rows follow the order of `mutants`.
-    """
-    text, found, rows = _table(protocol)
-    if request.config.getoption("--regenerate"):
-        faults = told(settings.faults)
-        rows[mutant.description] = (
-            f"| {mutant} | {faults} | {failure.invariant} | {failure.seed + 1:,} |"
-        )
-        table = "".join(f"{rows[m.description]}\n" for m in mutants if m.description in rows)
-        PAGE.write_text(text[: found.start()] + found[1] + HEAD + table + text[found.end() :])
-    else:
-        assert mutant.description in rows, (
-            "pytest --regenerate writes its row (pages/mutant_tables.py)"
-        )
-        assert len(rows) == len(mutants), f"rows without a mutant: {rows.keys()}"
+    """Call `check_row` for a mutant that the simulator has killed."""
+    cells = told(settings.faults), failure.invariant, failure.seed + 1
+    check_row(table, mutants, mutant, cells, request)
 
 
 def told(faults: tuple[str, ...]) -> str:

@@ -37,6 +37,7 @@ from comitia.protocols.pbft.models import (
     view_change,
 )
 from comitia.sim.mutants import Mutant, edited, replaced
+from pages.mutant_tables import check_row
 
 
 def explore(model: Model) -> Report:
@@ -177,103 +178,112 @@ def test_one_liar_breaks_nothing_in_any_order(model: Callable[[], Model], states
     assert report.states > states
 
 
+CAUGHT = [
+    (
+        normal,
+        Bounded,
+        edited(
+            "one PREPARE too few makes a batch prepared",
+            Bounded.check,
+            "if len(prepares) < self.quorum - 1:",
+            "if len(prepares) < self.quorum - 2:",
+        ),
+        3,
+    ),
+    (
+        normal,
+        Bounded,
+        edited(
+            "votes for another digest are counted",
+            Bounded.matching,
+            " and vote.digest == chosen.digest",
+            "",
+        ),
+        5,
+    ),
+    (
+        view_change,
+        Impatient,
+        edited(
+            "VIEW-CHANGE does not tell what has prepared",
+            Impatient.send_view_change,
+            "prepared = tuple(proof for _, proof in self.prepared.items())",
+            "prepared = ()",
+        ),
+        11,
+    ),
+    (
+        succession,
+        Remaining,
+        replaced(
+            "COMMITs of former members count behind the end of their configuration",
+            is_current=lambda self, view: True,
+        ),
+        10,
+    ),
+    (
+        succession,
+        Remaining,
+        edited(
+            "what has committed behind the end of a configuration is executed",
+            Remaining.begin_configuration,
+            "self.committed, self.view_changes = Map(), Map()",
+            "self.view_changes = Map()",
+        ),
+        11,
+    ),
+    (
+        alone,
+        Bounded,
+        edited(
+            "votes are counted, not voters",
+            Bounded.are_votes,
+            "len(voters) == len(votes) >= needed",
+            "len(votes) >= needed",
+        ),
+        3,
+    ),
+    (
+        alone,
+        Bounded,
+        edited(
+            "a PREPARE of the primary counts beside its PRE-PREPARE",
+            Bounded.check,
+            "if vote.replica != pre_prepare.replica",
+            "",
+        ),
+        5,
+    ),
+    (
+        recast,
+        Impatient,
+        replaced("a PREPARE can be sent as a COMMIT", is_signed=signs_no_kind),
+        12,
+    ),
+    (
+        overtaken,
+        Restless,
+        edited(
+            "of two batches that have prepared the first is chosen, not that of the later view",
+            Restless.choose,
+            "best is None or proof.pre_prepare.view > best.pre_prepare.view",
+            "best is None",
+        ),
+        10,
+    ),
+]
+DESCRIBED = {
+    alone: "a primary votes three times",
+    recast: "views change behind a batch that prepared at one replica",
+    overtaken: "two batches have prepared, in different views",
+}
+"""What docs/mutants.md calls the models that `comitia check` does not have."""
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "replica", "mutant", "steps"),
-    [
-        (
-            normal,
-            Bounded,
-            edited(
-                "one PREPARE too few makes a batch prepared",
-                Bounded.check,
-                "if len(prepares) < self.quorum - 1:",
-                "if len(prepares) < self.quorum - 2:",
-            ),
-            3,
-        ),
-        (
-            normal,
-            Bounded,
-            edited(
-                "votes for another digest are counted",
-                Bounded.matching,
-                " and vote.digest == chosen.digest",
-                "",
-            ),
-            5,
-        ),
-        (
-            view_change,
-            Impatient,
-            edited(
-                "VIEW-CHANGE does not tell what has prepared",
-                Impatient.send_view_change,
-                "prepared = tuple(proof for _, proof in self.prepared.items())",
-                "prepared = ()",
-            ),
-            11,
-        ),
-        (
-            succession,
-            Remaining,
-            replaced(
-                "COMMITs of former members count behind the end of their configuration",
-                is_current=lambda self, view: True,
-            ),
-            10,
-        ),
-        (
-            succession,
-            Remaining,
-            edited(
-                "what has committed behind the end of a configuration is executed",
-                Remaining.begin_configuration,
-                "self.committed, self.view_changes = Map(), Map()",
-                "self.view_changes = Map()",
-            ),
-            11,
-        ),
-        (
-            alone,
-            Bounded,
-            edited(
-                "votes are counted, not voters",
-                Bounded.are_votes,
-                "len(voters) == len(votes) >= needed",
-                "len(votes) >= needed",
-            ),
-            3,
-        ),
-        (
-            alone,
-            Bounded,
-            edited(
-                "a PREPARE of the primary counts beside its PRE-PREPARE",
-                Bounded.check,
-                "if vote.replica != pre_prepare.replica",
-                "",
-            ),
-            5,
-        ),
-        (
-            recast,
-            Impatient,
-            replaced("a PREPARE can be sent as a COMMIT", is_signed=signs_no_kind),
-            12,
-        ),
-        (
-            overtaken,
-            Restless,
-            edited(
-                "of two batches that have prepared the first is chosen, not that of the later view",
-                Restless.choose,
-                "best is None or proof.pre_prepare.view > best.pre_prepare.view",
-                "best is None",
-            ),
-            10,
-        ),
-    ],
+    CAUGHT,
     ids=[
         "a PREPARE too few",
         "another digest",
@@ -287,8 +297,14 @@ def test_one_liar_breaks_nothing_in_any_order(model: Callable[[], Model], states
     ],
 )
 def test_a_mutant_is_caught_by_its_shortest_run(
-    model: Callable[[type[Bounded]], Model], replica: type[Bounded], mutant: Mutant, steps: int
+    model: Callable[[type[Bounded]], Model],
+    replica: type[Bounded],
+    mutant: Mutant,
+    steps: int,
+    request: pytest.FixtureRequest,
 ) -> None:
     broken = type("Broken", (replica,), mutant.attributes)
     report = explore(model(broken))
     assert (report.outcome, report.depth) == ("broken", steps), report.counterexample
+    cells = DESCRIBED.get(model, f"`{model.__name__}`"), f"`{report.property}`", steps
+    check_row("pbft models", [case[2] for case in CAUGHT], mutant, cells, request)

@@ -39,6 +39,7 @@ from comitia.protocols.raft.models import (
     snapshots,
 )
 from comitia.sim.mutants import Mutant, replaced
+from pages.mutant_tables import check_row
 
 DUPLICATED = replace(replication(terms=1), network=Network.DUPLICATING)
 
@@ -210,38 +211,61 @@ def test_a_mutant_is_caught_by_exhaustive_search(mutant: Mutant, model: Model) -
     assert report.property in ("ElectionSafety", "MonotoneTermsAndCommits")
 
 
+MODELS = {
+    "`replication`": replication(),
+    "`replication`, duplicating": DUPLICATED,
+    "`figure_8`": figure_8(),
+    "`replication --crashes 1`": replication(crashes=1),
+    "`elections --terms 2 --crashes 0`": elections(terms=2, crashes=0),
+    "five servers, third term": AN_OLD_ANSWER,
+    "`reads`": reads(),
+    "`snapshots`": snapshots(),
+    "`members`": members(),
+    "three servers, then two, then one": TWO_CHANGES,
+    "four servers, then five or three": EARLY_CHANGES,
+}
+"""The models of the mutants, by their names in docs/mutants.md."""
+STORIES = [
+    (m.VOTES_FOR_ANY_LOG, "`replication`", "LeaderCompleteness", 12),
+    (m.COMMITS_WITH_ONE_LESS, "`replication`", "CommittedOnAMajority", 6),
+    (m.TRUNCATES_ON_DUPLICATES, "`replication`, duplicating", "CommittedNeverLost", 12),
+    (m.COMMITS_OLDER_TERMS, "`figure_8`", "LeaderCompleteness", 14),
+    (m.VOTES_FOR_THE_LONGER_LOG, "`figure_8`", "LeaderCompleteness", 7),
+    (m.FOLLOWS_OLD_LEADERS, "`figure_8`", "n1 works", 2),
+    (m.KEEPS_CONFLICTS, "`figure_8`", "CommittedOnAMajority", 11),
+    (m.SKIPS_THE_CONSISTENCY_CHECK, "`figure_8`", "LogMatching", 7),
+    (m.ACKNOWLEDGES_EARLY, "`replication --crashes 1`", "CommittedOnAMajority", 8),
+    (m.COUNTS_OLD_VOTES, "`elections --terms 2 --crashes 0`", "ElectionSafety", 10),
+    (m.COUNTS_ANY_TERMS_ANSWERS, "five servers, third term", "CommittedOnAMajority", 5),
+    (m.SERVES_READS_UNCONFIRMED, "`reads`", "ReadsAreCurrent", 7),
+    (m.CONFIRMS_BY_OLDER_ROUNDS, "`reads`", "ReadsAreCurrent", 8),
+    (m.READS_BELOW_ITS_NO_OP, "`reads`", "ReadsAreCurrent", 7),
+    (m.KEEPS_A_CONFLICTING_LOG, "`snapshots`", "CommittedNeverLost", 6),
+    (m.CHANGES_AT_ONCE, "`members`", "ElectableCompleteness", 6),
+    (m.DECIDES_JOINTLY_BY_ONE_MAJORITY, "`members`", "ElectableCompleteness", 6),
+    (m.CHANGES_TWICE_AT_ONCE, "three servers, then two, then one", "ElectableCompleteness", 2),
+    (
+        m.CHANGES_BEFORE_ITS_FIRST_COMMIT,
+        "four servers, then five or three",
+        "ElectableCompleteness",
+        4,
+    ),
+]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("mutant", "model", "property", "depth"),
-    [
-        (m.VOTES_FOR_ANY_LOG, replication(), "LeaderCompleteness", 12),
-        (m.COMMITS_WITH_ONE_LESS, replication(), "CommittedOnAMajority", 6),
-        (m.TRUNCATES_ON_DUPLICATES, DUPLICATED, "CommittedNeverLost", 12),
-        (m.COMMITS_OLDER_TERMS, figure_8(), "LeaderCompleteness", 14),
-        (m.VOTES_FOR_THE_LONGER_LOG, figure_8(), "LeaderCompleteness", 7),
-        (m.FOLLOWS_OLD_LEADERS, figure_8(), "n1 works", 2),
-        (m.KEEPS_CONFLICTS, figure_8(), "CommittedOnAMajority", 11),
-        (m.SKIPS_THE_CONSISTENCY_CHECK, figure_8(), "LogMatching", 7),
-        (m.ACKNOWLEDGES_EARLY, replication(crashes=1), "CommittedOnAMajority", 8),
-        (m.COUNTS_OLD_VOTES, elections(terms=2, crashes=0), "ElectionSafety", 10),
-        (m.COUNTS_ANY_TERMS_ANSWERS, AN_OLD_ANSWER, "CommittedOnAMajority", 5),
-        (m.SERVES_READS_UNCONFIRMED, reads(), "ReadsAreCurrent", 7),
-        (m.CONFIRMS_BY_OLDER_ROUNDS, reads(), "ReadsAreCurrent", 8),
-        (m.READS_BELOW_ITS_NO_OP, reads(), "ReadsAreCurrent", 7),
-        (m.KEEPS_A_CONFLICTING_LOG, snapshots(), "CommittedNeverLost", 6),
-        (m.CHANGES_AT_ONCE, members(), "ElectableCompleteness", 6),
-        (m.DECIDES_JOINTLY_BY_ONE_MAJORITY, members(), "ElectableCompleteness", 6),
-        (m.CHANGES_TWICE_AT_ONCE, TWO_CHANGES, "ElectableCompleteness", 2),
-        (m.CHANGES_BEFORE_ITS_FIRST_COMMIT, EARLY_CHANGES, "ElectableCompleteness", 4),
-    ],
-    ids=lambda value: str(value) if isinstance(value, Mutant) else "",
+    ("mutant", "name", "property", "depth"), STORIES, ids=[str(story[0]) for story in STORIES]
 )
 def test_the_shortest_story_of_a_mutant_is_found(
-    mutant: Mutant, model: Model, property: str, depth: int
+    mutant: Mutant, name: str, property: str, depth: int, request: pytest.FixtureRequest
 ) -> None:
+    model = MODELS[name]
     report = explore(with_mutant(model, mutant))
     assert (report.property, report.depth) == (property, depth)
     assert len(report.counterexample) == len(model.nodes) + len(model.prologue) + depth - 1
+    mutants = [story[0] for story in STORIES]
+    check_row("raft models", mutants, mutant, (name, report.states, depth - 1), request)
 
 
 # Controls: where mutants die, Raft itself lives.

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from test_viewstamped_mutants import FEW_COMMIT, FEW_START_A_VIEW
+from test_viewstamped_mutants import BY_RULE, CASES
 
 from comitia.check import breadth_first, space_of
 from comitia.check.report import Limits, Report
@@ -21,11 +21,26 @@ from comitia.protocols.viewstamped.models import (
     forgotten_log,
     views,
 )
-from comitia.sim.mutants import Mutant
+from pages.mutant_tables import check_row
+
+MUTANTS = {str(mutant): mutant for mutant, _ in (*CASES, *BY_RULE)}
+IN_VIEWS = (
+    "f replicas are enough to commit",
+    "f replicas are enough to start a view",
+    "any log of the latest normal view will do",
+    "a new primary does not fetch what another knows to be committed",
+)
+NO_RECOVERY = "a log in memory, and no recovery"
+EARLY_DROP = "state transfer as in the paper: drops before the replacement is at hand"
 
 
 def explore(model: Model) -> Report:
     return breadth_first(space_of(model, PROTOCOL.invariants))
+
+
+def check_manual(mistake: str, model: str, report: Report, request: pytest.FixtureRequest) -> None:
+    cells = f"`{model}`", f"`{report.property}`", report.states, report.depth - 1
+    check_row("viewstamped models", [*IN_VIEWS, NO_RECOVERY, EARLY_DROP], mistake, cells, request)
 
 
 @pytest.mark.slow
@@ -43,17 +58,23 @@ def test_a_primary_that_crashes_at_any_moment_keeps_every_promise_in_every_order
 
 
 @pytest.mark.slow
-def test_without_recovery_a_log_in_memory_loses_what_was_executed() -> None:
+def test_without_recovery_a_log_in_memory_loses_what_was_executed(
+    request: pytest.FixtureRequest,
+) -> None:
     report = explore(forgotten_log())
     assert (report.outcome, report.property) == ("broken", "CommittedSurvive")
+    check_manual(NO_RECOVERY, "forgotten_log", report, request)
 
 
 @pytest.mark.slow
-def test_state_transfer_loses_nothing_in_any_order_of_what_follows() -> None:
+def test_state_transfer_loses_nothing_in_any_order_of_what_follows(
+    request: pytest.FixtureRequest,
+) -> None:
     """The paper's loses an op six steps later; ours, after the same events, none in eight."""
     paper = dropping_transfer()
     report = explore(paper)
     assert (report.outcome, report.property) == ("broken", "CommittedSurvive")
+    check_manual(EARLY_DROP, "dropping_transfer", report, request)
     ours = replace(paper, nodes=views().nodes, breaks="")
     report = breadth_first(space_of(ours, PROTOCOL.invariants), Limits(depth=8))
     assert report.outcome == "cut", report.counterexample
@@ -61,12 +82,15 @@ def test_state_transfer_loses_nothing_in_any_order_of_what_follows() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", [FEW_COMMIT, FEW_START_A_VIEW], ids=str)
-def test_a_mutant_is_caught_by_exhaustive_search(mutant: Mutant) -> None:
-    broken = type("Broken", (Impatient,), mutant.attributes)
+@pytest.mark.parametrize("mistake", IN_VIEWS)
+def test_a_mutant_is_caught_by_exhaustive_search(
+    mistake: str, request: pytest.FixtureRequest
+) -> None:
+    broken = type("Broken", (Impatient,), MUTANTS[mistake].attributes)
     members = (1, 2, 3)
     nodes: dict[NodeId, Callable[[], Impatient]] = {
         id: partial(broken, id, members, OPTIONS) for id in members
     }
     report = explore(replace(views(), nodes=nodes))
     assert report.outcome == "broken"
+    check_manual(mistake, "views", report, request)
