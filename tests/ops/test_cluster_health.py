@@ -54,6 +54,24 @@ def test_a_node_that_was_never_added_is_no_member_and_told_how_to_become_one(
     asyncio.run(life())
 
 
+def test_a_leader_that_has_just_started_on_an_empty_disk_does_not_speak_for_the_cluster(
+    tmp_path: Path,
+) -> None:
+    async def life() -> dict[int, NodeStatus]:
+        cluster = Cluster(tmp_path)
+        await cluster.start_all()
+        await eventually(lambda: assess_health(seen(cluster), {}).verdict == "HEALTHY")
+        await eventually(lambda: all(each.leader for each in seen(cluster).values()))
+        found = seen(cluster)
+        await cluster.stop_all()
+        return found
+
+    found = asyncio.run(life())
+    leader = assess_health(found, {}).reference
+    found[leader.node] = replace(leader, epoch=0, leader=None, voters=[leader.node, 8, 9])
+    assert assess_health(found, {}).members == [1, 2, 3]
+
+
 def test_members_with_other_versions_are_named(tmp_path: Path) -> None:
     async def life() -> tuple[dict[int, NodeStatus], str]:
         cluster = Cluster(tmp_path)

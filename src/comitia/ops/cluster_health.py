@@ -372,7 +372,9 @@ def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
         _, leader = max(following, key=lambda led: (following[led], led))
         inside = [status for status in inside if status.leader == leader]
     newest = max(inside or found.values(), key=lambda status: status.epoch)
-    return admitted.get(newest.leader or 0, newest)  # the leader may have lost its disk
+    named = admitted.get(newest.leader or 0, newest)
+    # The leader may have lost its disk, and no peer may have refused it yet.
+    return named if named.epoch >= newest.epoch else newest
 
 
 def _troubles(
