@@ -1,4 +1,4 @@
-"""Replicated objects go back to the last release while `feature_level` holds them."""
+"""Replicated objects go back to the last release; on PBFT, while `feature_level` holds them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from held_clusters import PATIENCE_S, Versions
 from releases import NEWEST, RELEASES, source_of
 from timeouts import wait
 
-from comitia.machines.cluster_state import LEVEL
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.ports import free_ports
 
@@ -137,22 +136,16 @@ def programs(tmp_path: Path):
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["snapshot", "log"])
 @pytest.mark.parametrize("founder", ["previous", "held"])
-def test_a_single_member_goes_back_until_it_has_written_without_the_setting(
+def test_a_single_member_goes_back_with_or_without_the_setting(
     founder: str, is_killed: bool, programs: Programs
 ) -> None:
-    for way in founder, "held", "previous", "held", "free":
+    for way in founder, "held", "previous", "free", "previous":
         programs.start(1, way)
         programs.write(1)
         programs.end(1, is_killed)
-    programs.start(1, "held")
-    assert programs.end(1) and f"the cluster is at feature level {LEVEL}" in programs.log(1)
-    programs.start(1, "previous")
-    assert programs.end(1), "the release has opened data of a later level"
-    programs.start(1, "free")
-    programs.write(1)
 
 
-def test_three_members_go_back_while_one_of_them_holds_the_level(programs: Programs) -> None:
+def test_three_members_go_back_with_or_without_the_setting(programs: Programs) -> None:
     ids = 1, 2, 3
     members = ",".join(f"{id}=127.0.0.1:{at}" for id, at in zip(ids, free_ports(3), strict=True))
 
@@ -172,15 +165,7 @@ def test_three_members_go_back_while_one_of_them_holds_the_level(programs: Progr
     roll("free", "held", "free")
     roll("previous", "previous", "previous")
     roll("free", "free", "free")
-    programs.end(3)
-    start(3, "held")
-    assert programs.end(3) and f"the cluster is at feature level {LEVEL}" in programs.log(3)
-    (programs.folder / "n3").rename(programs.folder / "lost")
-    start(3, "held")
-    wait(lambda: "n3 has feature_level = 5" in programs.log(3), "the peers' refusal")
-    programs.end(3)
-    start(3, "previous")
-    wait(lambda: "n3 runs an older version" in programs.log(1), "the refusal of the release")
+    roll("previous", "previous", "previous")
 
 
 @pytest.mark.parametrize("founders", ["previous", "held"])

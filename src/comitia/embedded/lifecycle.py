@@ -50,8 +50,8 @@ def open(
     address in `members`.  `http` is a loopback address for operators' commands.  `tls` is the
     directory with this member's certificate (see `comitia tls`), which a cluster across hosts needs
     unless `unprotected` declares the network trusted.  With `initial_cluster_state="existing"`, an
-    empty directory never begins a new object.  With `feature_level`, the previous version of
-    Comitia can still open `data`.  Missing settings are read from COMITIA_MEMBERS
+    empty directory never begins a new object.  With `feature_level`, a version of Comitia with that
+    level can still open `data`.  Missing settings are read from COMITIA_MEMBERS
     ("1=host:port,2=host:port"), COMITIA_NODE and so on.  Without `members`, the object has a single
     replica.
     """

@@ -9,8 +9,6 @@ An exception is an ordinary reply, and does not stop any member.  The commands a
                              object, so that the constructor need not be deterministic; SIGN
                              identifies the proposer's `upgrade`, or is `-`; earlier releases
                              omit it
-    .<feature level 6 ...>   enables Comitia's own formats of that level; it has the form of a call,
-                             so that a release without feature levels for objects stops at it
     DO word [argument ...]   a command for the lock table, `comitia.machines.locks`
     ASK word [argument ...]  a query for the lock table
 
@@ -60,7 +58,6 @@ from comitia.embedded.serialization.layout import REF
 from comitia.embedded.upgrades import MISSING_ATTRIBUTE, attribute_names, run_upgrade
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
-from comitia.machines.cluster_state import LEVEL, UnsupportedLevel
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Reply
@@ -83,10 +80,6 @@ _REFERENCE = msgspec.msgpack.encode((REF, 0))[:-1]
 """Occurs in each reply that has the same value twice."""
 NO_UPGRADE = b"-"
 """The signature in a LEVEL command whose proposer's class has no `upgrade`."""
-FIRST_FEATURE_LEVEL = 5
-"""The feature level of an object that has recorded none, as in all releases up to that level."""
-FEATURE_LEVEL = b".<feature level "
-"""The start of the command that raises it, and of the chunk that then begins each snapshot."""
 
 
 class OutdatedCode(Error, ValueError):
@@ -123,29 +116,7 @@ class _Head(Record, omit_defaults=True):
 
 
 _encode_head = msgspec.msgpack.Encoder().encode
-_decode_head = msgspec.msgpack.Decoder(_Head).decode
-
-
-def feature_level_command(level: int) -> Command:
-    """Return the log command that raises the object's feature level to `level`."""
-    return [FEATURE_LEVEL + b"%d of Comitia>" % level, b"", b"", b"0", b""]
-
-
-def _feature_level_in(word: bytes) -> int:
-    """Return the level that the first word of that command names.  Raises UnsupportedLevel."""
-    if (level := int(word.removeprefix(FEATURE_LEVEL).split()[0])) > LEVEL:
-        raise UnsupportedLevel(level)
-    return level
-
-
-def read_head(chunks: Iterator[bytes]) -> tuple[int, _Head]:
-    """Take the feature level and the header from the start of a snapshot.
-
-    Raises MsgspecError and UnsupportedLevel.
-    """
-    if (first := next(chunks, b"")).startswith(FEATURE_LEVEL):
-        return _feature_level_in(first), _decode_head(next(chunks, b""))
-    return FIRST_FEATURE_LEVEL, _decode_head(first)
+decode_head = msgspec.msgpack.Decoder(_Head).decode
 
 
 class ObjectMachine:
@@ -164,8 +135,6 @@ class ObjectMachine:
         """The version whose methods may be called; 0 before the first command."""
         self.shape = 0
         """The version whose code made the present object."""
-        self.feature_level = FIRST_FEATURE_LEVEL
-        """The feature level of Comitia whose formats and rules all members use."""
         self.time_ms = 0
         self._number = 0  # the number of commands so far
         self.code = CodeCheck(self.kind)
@@ -247,11 +216,6 @@ class ObjectMachine:
         replies: list[Reply] = []
         changed = set()
         for command in commands:
-            if command[0].startswith(FEATURE_LEVEL):
-                self.feature_level = max(self.feature_level, _feature_level_in(command[0]))
-                self.checkpoint = None  # a repair must not replay calls under other rules
-                replies.append(b"")
-                continue
             self._number += 1
             replies.append(reply := self._execute(command))
             if self.applied_index is not None and (told is not None or self.code.is_replaying):
@@ -677,15 +641,13 @@ class ObjectMachine:
         """Return the first chunks of a snapshot: the header and the lock table."""
         beside = list(self.coordination.snapshot())
         head = _Head(self.level, self.shape, self.time_ms, self._number, len(beside), is_released)
-        if self.feature_level == FIRST_FEATURE_LEVEL:
-            return [_encode_head(head), *beside]
-        return [feature_level_command(self.feature_level)[0], _encode_head(head), *beside]
+        return [_encode_head(head), *beside]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the whole state with a snapshot.  Raises DecodeError."""
         rest = iter(chunks)
         try:
-            feature_level, head = read_head(rest)
+            head = decode_head(next(rest, b""))
             if (stored := max(head.level, head.shape)) > self.supported_level:
                 raise DecodeError(too_new_message(self.kind, stored, self.supported_level))
             self.coordination.restore(islice(rest, head.beside))
@@ -695,7 +657,7 @@ class ObjectMachine:
             raise DecodeError(
                 f"the stored {self.kind.__qualname__} cannot be read: {error}"
             ) from error
-        self.object, self.feature_level = instance, feature_level
+        self.object = instance
         self._enter_version(head.level, head.shape)
         self.time_ms, self._number = head.time_ms, head.number
         self.on_change(change_waiters.OBJECT)

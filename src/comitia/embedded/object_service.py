@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
-from comitia.embedded.machine import ObjectMachine, feature_level_command
+from comitia.embedded.machine import ObjectMachine
 from comitia.kernel import Slot
-from comitia.machines.cluster_state import LEVEL
 from comitia.machines.state_machine import Command
 from comitia.node.feature_levels import MemberLevels
 from comitia.protocols.raft.raft import Raft
 from comitia.service.batching.coalescing import Coalescing
-from comitia.service.outcome import ReplyCallback
 from comitia.service.replicated import ReplicatedService
 
+FORMAT_LEVEL = 5
+"""The feature level of the oldest release that opens what objects store."""
 DAY_MS = 24 * 3600 * 1000
 
 
@@ -40,7 +40,6 @@ class ObjectService(ReplicatedService):
         assert self.leases is not None
         self.leases.follows_levels = False  # they are the versions of the user's class
         self._object, self._take_snapshot = machine, take_snapshot
-        self._is_raising = False  # the command for a higher feature level is on its way
 
     def is_distant(self) -> bool:
         """Return whether the other members are so far away that the network dominates latency.
@@ -59,27 +58,9 @@ class ObjectService(ReplicatedService):
             self._object.needs_snapshot = False
             self._take_snapshot(slot)
 
-    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        if self._object.feature_level < LEVEL:
-            self._raise_feature_level()
-        super().write(commands, size, done)
-
     @property
     def feature_levels(self) -> MemberLevels:
-        return MemberLevels(self._object.feature_level, LEVEL, self.settings.feature_level)
-
-    def _raise_feature_level(self) -> None:
-        """If all members offer a higher feature level than the object has, propose it."""
-        own = self.feature_levels
-        if own.recorded >= own.offered or self._is_raising or not self.member:
-            return
-        level = min(each.offered for each in (own, *self.host.peers.feature_levels.values()))
-        if level > own.recorded:
-            self._is_raising = True
-            super().write([feature_level_command(level)], 1, self._on_raised)
-
-    def _on_raised(self, replies: object) -> None:
-        self._is_raising = False
+        return MemberLevels(FORMAT_LEVEL, FORMAT_LEVEL, self.settings.feature_level)
 
     @property
     def offered_level(self) -> int:

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from comitia.embedded.divergence import OBJECT
-from comitia.embedded.machine import CHUNK, ObjectMachine, OutdatedCode, read_head
+from comitia.embedded.machine import CHUNK, ObjectMachine, OutdatedCode, decode_head
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
@@ -67,7 +67,7 @@ class OpaqueObjectMachine(ObjectMachine):
 def is_of_embedded_member(snapshot: Iterable[bytes]) -> bool:
     """Return whether the chunks `snapshot` are those of a member that `comitia.open` runs."""
     try:  # the first chunk has the members' sessions
-        read_head(islice(snapshot, 1, None))
+        decode_head(next(islice(snapshot, 1, None), b""))
     except msgspec.MsgspecError:
         return False
     return True

@@ -24,17 +24,11 @@ from comitia.embedded.call import CallKind, OnReply, PendingCall
 from comitia.embedded.code_digest import ADVICE
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.lifecycle import check_class
-from comitia.embedded.machine import (
-    FEATURE_LEVEL,
-    NOT_EXECUTED,
-    ObjectMachine,
-    feature_level_command,
-)
+from comitia.embedded.machine import NOT_EXECUTED, ObjectMachine
 from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.replay_process import ReplayProcess, answer_replays
 from comitia.embedded.serialization import UNREADABLE
 from comitia.embedded.upgrades import missing_attributes
-from comitia.machines.cluster_state import LEVEL
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
@@ -79,7 +73,6 @@ class InMemoryCluster:
         self._mutex = threading.Lock()
         self._begin(made, make, [])
         self._raise_level("the object as it was made")
-        self._execute(feature_level_command(LEVEL), "the newest feature level")
 
     def _begin(self, made: object, make: Callable[[], Any], start: list[bytes]) -> None:
         """Give all replicas the code of `make`, and the snapshot `start` if it is not empty."""
@@ -123,8 +116,7 @@ class InMemoryCluster:
         new.restore(self._upgraded)  # no member repeats an upgrade: a snapshot follows it
         for (time_ms, command), before in zip(self.log[1:], self.after[1:], strict=True):
             now = _outcome(new.apply([command], time_ms)[0], new.pack_object())
-            is_call = command[0].startswith(b".") and not command[0].startswith(FEATURE_LEVEL)
-            if is_call and _by_value(new, *now) != _by_value(new, *before):
+            if command[0].startswith(b".") and _by_value(new, *now) != _by_value(new, *before):
                 raise DivergenceError(
                     f"{name}{command[0].decode()} does something else in the new code, while "
                     f"version {new.level} is in force.  {ADVICE}"
