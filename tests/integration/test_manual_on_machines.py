@@ -17,31 +17,28 @@ import sys
 import time
 from pathlib import Path
 
+import manual
 import pytest
 from network_namespaces import NO_NAMESPACES, Network
-from processes import ENVIRONMENT, ROOT, wait
+from processes import ENVIRONMENT, wait
 from timeouts import steady_variables
 
 pytestmark = [pytest.mark.slow, pytest.mark.campaign, pytest.mark.timeout(1800)]
 
-PAGES = [ROOT / "docs" / f"{name}.md" for name in ("deployment", "membership", "recovery", "zones")]
-MANUAL = "\n".join(page.read_text() for page in PAGES)
 REDIS = "redis-cli --tls --cacert certs/ca.crt -p 7001"
 
 
-def block(start: str) -> str:
-    """Return the first of the manual's shell blocks that begins with `start`, for the machines."""
-    blocks = re.findall(r"```sh\n(.*?)```", MANUAL, re.S)
-    text = next(each for each in blocks if each.startswith(start)).replace("\\\n", "")
+def for_machines(text: str) -> str:
     text = re.sub(r"--(http|redis) \S+|export COMITIA_NODES=.*", "", text)
     return re.sub(r"/srv/(?=n\d)", "data/", text).replace("/srv/", "").replace("127.0.", "10.0.")
 
 
+def block(start: str) -> str:
+    return for_machines(manual.block(start))
+
+
 def line(start: str) -> str:
-    """Return the first command in the manual's blocks that begins with `start`."""
-    blocks = re.findall(r"```sh\n(.*?)```", MANUAL, re.S)
-    first = next(each for each in blocks if re.search(f"^{re.escape(start)}", each, re.M))
-    return next(each for each in block(first).splitlines() if each.startswith(start))
+    return for_machines(manual.line(start))
 
 
 class Machines:

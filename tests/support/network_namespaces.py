@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import shutil
 import subprocess
+from collections.abc import Iterator
 
 import pytest
 
@@ -26,7 +28,7 @@ class Network:
         ):
             pytest.skip(NO_NAMESPACES)
         self._machines = range(1, size + 1)
-        self._holders = {id: _hold_namespace(cleanup) for id in (_SWITCH, *self._machines)}
+        self._holders = {id: hold_namespace("net", cleanup) for id in (_SWITCH, *self._machines)}
         self._run(_SWITCH, "ip link add name switch up type bridge")
         for id in self._machines:
             cable = f"type veth peer name eth0 netns {self._holders[id]}"
@@ -37,6 +39,27 @@ class Network:
     def enter(self, machine: int) -> list[str]:
         """Return the words that make the command after them run on `machine`."""
         return ["nsenter", "--net", f"--target={self._holders[machine]}"]
+
+    @contextlib.contextmanager
+    def visit(self, machine: int) -> Iterator[None]:
+        """Put this thread, and the threads that it starts, on the network of `machine`."""
+        with (
+            open("/proc/thread-self/ns/net") as home,
+            open(f"/proc/{self._holders[machine]}/ns/net") as there,
+        ):
+            _join_namespace(there.fileno())
+            try:
+                yield
+            finally:
+                _join_namespace(home.fileno())
+
+    def plug(self, machine: int, connected: bool) -> None:
+        """Connect `machine` to the switch, or pull its cable."""
+        self._run(_SWITCH, f"ip link set port{machine} {'up' if connected else 'down'}")
+
+    def set_address(self, machine: int, address: str) -> None:
+        """Give `machine` another address in 10.0.0.0/24."""
+        self._run(machine, f"ip address flush dev eth0; ip address add {address}/24 dev eth0")
 
     def open_only(self, ports: range) -> None:
         """Let the machines send each other nothing but TCP to and from `ports`."""
@@ -50,9 +73,14 @@ class Network:
         subprocess.run([*self.enter(machine), "sh", "-ec", text], check=True)
 
 
-def _hold_namespace(cleanup: contextlib.ExitStack) -> int:
-    """Return the id of a process that keeps a new namespace alive."""
-    words = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
+def _join_namespace(descriptor: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0) != 0:
+        raise OSError(ctypes.get_errno(), "setns")
+
+
+def hold_namespace(kind: str, cleanup: contextlib.ExitStack) -> int:
+    """Return the id of a process that keeps a new namespace alive; `kind` is "net" or "mount"."""
+    words = ["unshare", f"--{kind}", "sh", "-c", "echo; exec cat"]
     holder = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     cleanup.enter_context(holder).stdout.readline()
     return holder.pid

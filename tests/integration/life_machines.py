@@ -1,0 +1,169 @@
+"""Machines that each have a network, a host name, a disk and an installation of Comitia."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import signal
+import struct
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from network_namespaces import Network, hold_namespace
+from processes import ENVIRONMENT, ROOT
+from timeouts import wait
+
+LOOP_DEVICES = 7
+"""Linux's major number for them."""
+EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
+
+
+class Site:
+    """The machines db1 to db`size`, with their switch and their name server."""
+
+    def __init__(self, size: int, folder: Path, cleanup: contextlib.ExitStack) -> None:
+        self.network, self.folder = Network(size, cleanup), folder
+        self.mounts = hold_namespace("mount", cleanup)
+        self.machines = [Machine(self, number) for number in range(1, size + 1)]
+        self._publish_names()
+        self.machines[0].run(f"mount --bind {folder}/hosts /etc/hosts")
+        for machine in self.machines:
+            cleanup.callback(machine.disk.unlink)
+            cleanup.callback(machine.snapshot.unlink, missing_ok=True)
+            cleanup.callback(machine.kill)
+
+    def rotate_addresses(self, machines: list[Machine]) -> None:
+        """Give each of `machines` the IP address of the next one, under its own host name."""
+        first, *others = (machine.address for machine in machines)
+        for machine, address in zip(machines, [*others, first], strict=True):
+            machine.address = address
+            self.network.set_address(machine.number, address)
+        self._publish_names()
+
+    def _publish_names(self) -> None:
+        lines = ["127.0.0.1 localhost", *(f"{each.address:15} {each}" for each in self.machines)]
+        with open(os.open(self.folder / "hosts", os.O_WRONLY | os.O_CREAT), "w") as file:
+            file.write("\n".join(lines) + "\n")  # in place, so that no lookup sees an empty file
+
+
+class Machine:
+    """Runs commands and one node in the directory `home`, whose `data` is an ext4 of its own."""
+
+    def __init__(self, site: Site, number: int) -> None:
+        self._site, self.number, self.address = site, number, f"10.0.0.{number}"
+        self.home, self.disk = site.folder / str(self), site.folder / f"{self}.disk"
+        self.snapshot = self.disk.with_suffix(".snapshot")
+        self.variables = dict(ENVIRONMENT)
+        self._node: subprocess.Popen | None = None
+        for name in ("bin", "data"):
+            (self.home / name).mkdir(parents=True)
+        self.variables["PATH"] = f"{self.home}/bin:{os.environ['PATH']}:/usr/sbin"
+        self.install(ROOT / "src")
+        try:
+            self.run(f"truncate -s 8G {self.disk}")
+            self._format()
+        except AssertionError:
+            pytest.skip("needs to mount small disks")
+
+    def __str__(self) -> str:
+        return f"db{self.number}"
+
+    def install(self, sources: Path) -> None:
+        """Let `comitia` run the code in `sources`, from its next start on."""
+        program = self.home / "bin" / "comitia"
+        program.write_text(f'#!/bin/sh\nPYTHONPATH={sources} exec {sys.executable} -m comitia "$@"')
+        program.chmod(0o755)
+
+    def copy(self, source: Machine, *names: str) -> None:
+        """Copy these files and directories from the home of `source`."""
+        for name in names:
+            (self.home / name).parent.mkdir(exist_ok=True)
+            self.run(f"cp -r {source.home / name} {Path(name).parent}")
+
+    def attempt(self, text: str) -> subprocess.CompletedProcess[str]:
+        """Run `text` in a shell, and say yes when asked."""
+        done = subprocess.run(
+            self._shell(text), env=self.variables, input="y\n" * 5, text=True, timeout=300,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+        assert "Traceback" not in done.stdout, f"{self}$ {text}\n{done.stdout}"
+        return done
+
+    def run(self, text: str) -> str:
+        """Return the output of `text`, which must succeed."""
+        done = self.attempt(text)
+        assert done.returncode == 0, f"{self}$ {text}\n{done.stdout}"
+        return done.stdout
+
+    def _shell(self, text: str) -> list[str]:
+        mounts = ["nsenter", "--mount", f"--target={self._site.mounts}", f"--wdns={self.home}"]
+        return [*self._site.network.enter(self.number), *mounts, "bash", "-ec", text]
+
+    # The node
+
+    def start(self, command: str) -> None:
+        assert not self.runs
+        with (self.home / "log").open("a") as log:
+            self._node = subprocess.Popen(
+                self._shell(f"exec {command}"), env=self.variables, start_new_session=True,
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+            )  # fmt: skip
+
+    @property
+    def runs(self) -> bool:
+        return self._node is not None and self._node.poll() is None
+
+    @property
+    def exit_code(self) -> int | None:
+        return self._node and self._node.poll()
+
+    def stop(self) -> None:
+        self._node.terminate()
+        assert self._node.wait(60) == 0, f"the node on {self} has not stopped cleanly"
+
+    def kill(self) -> None:
+        if self.runs:
+            os.killpg(self._node.pid, signal.SIGKILL)
+            self._node.wait()
+
+    # The disk
+
+    def lose_unsynced_writes(self) -> None:
+        """Leave of the disk what a power cut leaves.  The node has been killed."""
+        mounted = os.open(f"/proc/{self._site.mounts}/root{self.home}/data", os.O_RDONLY)
+        try:
+            assert os.major(os.fstat(mounted).st_dev) == LOOP_DEVICES
+            fcntl.ioctl(mounted, EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH)
+        finally:
+            os.close(mounted)
+        self._unmount()
+        self._mount()
+
+    def replace_disk(self) -> None:
+        self.kill()
+        self._unmount()
+        self._format()
+
+    def take_snapshot(self) -> None:
+        """Copy the disk under the running node, as a hypervisor does."""
+        freeze = "mountpoint data; fsfreeze -f data; trap 'fsfreeze -u data' EXIT"
+        self.run(f"{freeze}; cp {self.disk} {self.snapshot}")
+
+    def revert_to_snapshot(self) -> None:
+        self.kill()
+        self._unmount()
+        self.run(f"cp {self.snapshot} {self.disk}")
+        self._mount()
+
+    def _format(self) -> None:
+        self.run(f"mkfs.ext4 -qF -J size=8 -N 4096 {self.disk}")
+        self._mount()
+
+    def _mount(self) -> None:
+        self.run(f"mount -o loop {self.disk} data")
+
+    def _unmount(self) -> None:
+        wait(lambda: self.attempt("umount data").returncode == 0, "the end of the node's children")
