@@ -11,6 +11,7 @@ from typing import assert_never
 
 from comitia.cluster_sim.operators import commands
 from comitia.cluster_sim.operators.cluster import OperatedCluster
+from comitia.cluster_sim.operators.configuration import Configuration
 from comitia.cluster_sim.operators.effects import Attempt, Outcome
 from comitia.cluster_sim.operators.new_clusters import NewClusters
 from comitia.cluster_sim.operators.operator import Operator
@@ -155,7 +156,9 @@ class AdviceFollower:
         intact = configuration.voters - cluster.lost
         views = [host.view for host in cluster.hosts().values()]
         is_changing = any(each.joint or set(each.voters) != configuration.voters for each in views)
-        if configuration.can_serve(intact) and not is_changing:
+        # `configuration` follows a change of quorums only once a member has applied its whole log.
+        known = configuration, *map(Configuration.of, views)
+        if not is_changing and all(each.can_serve(intact) for each in known):
             self._world.fail(
                 "needless-rescue", f"{sorted(intact)} have their disks: {configuration}"
             )

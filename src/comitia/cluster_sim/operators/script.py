@@ -169,7 +169,11 @@ class Script:
         await asyncio.sleep(NOTICE_S)
         for seat in (at, None):
             operator.seat = seat
-            if (health := await operator.status()) and health.reference.voters and health.troubles:
+            if (health := await operator.status()) is None or not health.reference.voters:
+                continue
+            # A newcomer whose file lists only former members reaches nobody, and can only say that.
+            is_alone = seat == at and not any(peer.connected for peer in health.reference.peers)
+            if health.troubles and not is_alone:
                 self._world.fail("blame", f"a new node troubles the members: {health.troubles}")
         if len(self._configuration.members) < MAX_MEMBERS:
             attempt = await operator.run(commands.Add(number, at, str(cluster.peer_address(at))))
