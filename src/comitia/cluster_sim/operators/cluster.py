@@ -96,11 +96,15 @@ class OperatedCluster(SimulatedCluster):
 
     def install(self, at: int, id: int, lists_founders: bool = False) -> None:
         """Give a machine the configuration and the certificate of node `id`, and start it."""
-        members = self._founders if lists_founders else self._present_members()
-        members = {name: address for name, address in members.items() if name != str(id)}
+        members = self.peers_of(id, lists_founders)
         self.files[at], self.node_ids[at] = NodeFile(id, self.name, members), id
         self.world.note(self.machine(at).name, f"is configured as n{id}, with {members}")
         self.start(at)
+
+    def peers_of(self, id: int, lists_founders: bool) -> dict[str, str]:
+        """Return the setting `members` that an operator gives a new node `id`."""
+        members = self._founders if lists_founders else self._present_members()
+        return {name: address for name, address in members.items() if name != str(id)}
 
     def _present_members(self) -> dict[str, str]:
         assert self.configuration is not None

@@ -163,7 +163,10 @@ class Script:
         names = {file.node for file in cluster.files.values() if file.cluster == cluster.name}
         used = sorted({*map(name_number, cluster.places)})
         number = rng.choice((max(names) + 1, rng.choice(used)))  # the next, for all that it knows
-        at = cluster.start_node(number, rng.random() < 0.5)
+        lists_founders = rng.random() < 0.5
+        if not cluster.peers_of(number, lists_founders):  # it would begin a cluster of its own
+            number = max(names) + 1
+        at = cluster.start_node(number, lists_founders)
         if number in used:
             self._world.count_mark("operators.taken-name")
         await asyncio.sleep(NOTICE_S)
