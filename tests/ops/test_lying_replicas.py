@@ -20,7 +20,7 @@ from comitia.cli import main
 from comitia.clients.admin import call
 from comitia.clients.http import HttpClient
 from comitia.explorer.cluster_monitor import ClusterMonitor
-from comitia.kernel import Evidence
+from comitia.kernel import Evidence, Log
 from comitia.node.admin.attestation import SignedStatement, StatusStatement, signed_bytes
 from comitia.node.admin.event_log import NodeEvent
 from comitia.node.admin.fault_tolerance import is_link_down
@@ -316,6 +316,23 @@ def test_a_rescue_outvotes_a_false_state_or_refuses():
     del survivors[3]
     with pytest.raises(ValueError, match="too few"):
         agreeing_replicas(survivors, replay)
+
+
+@pytest.mark.parametrize("ahead", [{4}, {3, 4}])
+def test_a_rescue_drops_batches_that_it_cannot_replay_only_if_liars_may_have_made_them_up(ahead):
+    def replay(replica):
+        if len(replica.archive):
+            raise ValueError("pass --object")
+        return ReplayedState(IDS, b"empty")
+
+    survivors = {id: load("pbft").make(id, IDS) for id in IDS}
+    for id in ahead:
+        survivors[id].archive = Log(["a call"])
+    if len(ahead) == 1:
+        assert agreeing_replicas(survivors, replay).drops_batches
+    else:
+        with pytest.raises(ValueError, match="pass --object"):
+            agreeing_replicas(survivors, replay)
 
 
 def test_a_client_gets_no_status_that_may_reveal_the_state():

@@ -53,6 +53,8 @@ def agreeing_replicas(
             ahead = {id: r.archive.last - end for id, r in replicas.items() if r.archive.last > end}
             lines = [*errors.values(), *_describe(ids, states, ahead)]
             return AgreeingReplicas({id: reaching[id] for id in ids}, lines, bool(ahead))
+        if len(reaching) - len(states) > max_faulty(max(4, len(replicas))):
+            break  # a correct replica is among those that fail, so an earlier state would lose data
     advice = (
         f"too few of {node_names(replicas)} lead to the same state: name more directories, or "
         "only one that you trust"
