@@ -30,7 +30,8 @@ def test_the_manuals_command_installs_the_new_code_and_keeps_the_extras(origin, 
         return subprocess.check_output(command, shell=True, cwd=tmp_path, env=variables, text=True)
 
     def install(revision: str, wheel_command: str) -> None:
-        url = f"git+{ROOT.as_uri()}@{git('rev-parse', revision, needs=revision).decode().strip()}"
+        commit = git("rev-parse", revision, needs=revision).decode().strip()
+        url = f"git+file://localhost{ROOT}@{commit}"  # pip before 24 demands a host
         if origin == "wheel":
             shell(f"rm -f comitia-*.whl; /opt/comitia/bin/pip wheel --no-deps {url}")
             shell(wheel_command)
