@@ -18,9 +18,9 @@ def test_the_command_asks_again_up_to_four_times(monkeypatch, lost, asked, code,
     requests = []
 
     def leader_of(nodes):
-        return SimpleNamespace(
-            quorum=0, node=2 if len(requests) > lost else 1, epoch=7
-        ), "127.0.0.1:1"
+        node = 2 if len(requests) > lost else 1
+        status = SimpleNamespace(quorum=0, node=node, epoch=7, member_called=lambda name: name)
+        return status, "127.0.0.1:1"
 
     clock = SimpleNamespace(monotonic=count(step=0.5).__next__, sleep=lambda seconds: None)
     monkeypatch.setattr(leadership, "time", clock)

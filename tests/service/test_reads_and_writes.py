@@ -27,7 +27,7 @@ class Leader:
     """Stands in for `LocalMember` and `FeatureLevels`."""
 
     id = proposer = 1
-    applied = usable = 0
+    applied = usable = offered_level = 0
     is_outside, has_reserve, forwards_reads = False, True, True
 
     def now_ms(self) -> int:

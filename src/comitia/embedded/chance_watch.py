@@ -132,7 +132,8 @@ def _stamped_fields(roots: list[Any], began_s: float) -> Iterator[tuple[str, str
             pending += islice(newest, NEWEST_ITEMS)
         elif not callable(value) and (attributes := attributes_of(value)):
             pending += attributes.values()
-            for name, default in fields(type(value)).items():
+            kind: type = type(value)
+            for name, default in fields(kind).items():
                 factory = default and default.factory
                 source = _source(factory.func if isinstance(factory, partial) else factory)
                 if began_s <= _seconds(attributes.get(name), source) <= time.time():

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 import dis
 import enum
@@ -56,7 +57,7 @@ def _builds_constant(kind: Any) -> bool:
         return True
     hooks = getattr(kind, "__pydantic_decorators__", None)
     if hooks is None:
-        is_generated = dataclasses.is_dataclass(kind) and _file_of(kind.__init__) == "<string>"
+        is_generated = _file_of(kind.__init__) == "<string>" and dataclasses.is_dataclass(kind)
         runs_own_code = not is_generated or hasattr(kind, "__post_init__")
     else:
         runs_own_code = (
@@ -77,7 +78,7 @@ def _file_of(function: Any) -> str:
 @cache
 def _returns_constant(function: types.FunctionType) -> bool:
     """Accept only the names of constant factories and enum members, also behind a dot."""
-    code, scope = function.__code__, function.__builtins__ | function.__globals__
+    code, scope = function.__code__, vars(builtins) | function.__globals__
     has_inner_code = any(isinstance(each, types.CodeType) for each in code.co_consts)
     if code.co_argcount or code.co_freevars or has_inner_code:
         return False

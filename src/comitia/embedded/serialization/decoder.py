@@ -322,7 +322,8 @@ class _Decoder:
         return made
 
     def _build(self, reader: RecordReader, node: Node) -> Builder:
-        _, way, name, arguments, state, items, pairs = (*node, None, None, None)[:7]
+        padded: Node = [*node, None, None, None]
+        _, way, name, arguments, state, items, pairs = padded[:7]
         place, has_names = len(self._refs), pairs == b""
         arguments = yield from self._arguments(arguments)
         if way == CALL and pairs and type(pairs) is bytes:

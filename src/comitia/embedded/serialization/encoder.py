@@ -391,7 +391,7 @@ class Encoder:
 
     def _note(self, value: Any, way: int) -> bytes | None:
         """Return the name of an enum member, or the declaration for a class's first instance."""
-        kind = type(value)
+        kind: type = type(value)
         if not self._declares or kind in self._declared:
             return None
         if isinstance(value, enum.Enum):

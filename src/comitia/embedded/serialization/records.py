@@ -249,7 +249,8 @@ def require_distinct_keys(
 
 def is_read_by_name(kind: Any) -> bool:
     """Return whether `kind` is a class that refuses the fields or members of an unrelated one."""
-    return isinstance(kind, type) and (bool(fields(kind)) or issubclass(kind, enum.Enum))
+    is_class = isinstance(kind, type)
+    return bool(is_class and (fields(kind) or issubclass(kind, enum.Enum)))
 
 
 @cache
