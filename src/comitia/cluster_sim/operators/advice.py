@@ -82,6 +82,8 @@ class AdviceFollower:
         return next((each for each in remedies if all(map(self._is_possible, each.steps))), None)
 
     def _is_possible(self, step: Step) -> bool:
+        if step.action == "start new":  # after a rescue, the first commit tells the members
+            return self._cluster.configuration is not None
         at = self._cluster.machine_of(step.node)
         return step.action not in ("start", "start empty") or (
             at is not None and at not in self._cluster.destroyed

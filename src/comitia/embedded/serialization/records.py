@@ -249,8 +249,7 @@ def require_distinct_keys(
 
 def is_read_by_name(kind: Any) -> bool:
     """Return whether `kind` is a class that refuses the fields or members of an unrelated one."""
-    is_class = isinstance(kind, type)
-    return bool(is_class and (fields(kind) or issubclass(kind, enum.Enum)))
+    return isinstance(kind, type) and (bool(fields(kind)) or issubclass(kind, enum.Enum))
 
 
 @cache
@@ -269,7 +268,7 @@ def _has_room(kind: Any) -> bool:
 
 
 def _assign(made: Any, attributes: Attributes) -> None:
-    kind = type(made)
+    kind: type = type(made)
     for name, value in attributes.items():
         if _has_slot(kind, name) or not kind.__dictoffset__:
             object.__setattr__(made, name, value)
