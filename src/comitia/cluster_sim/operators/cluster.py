@@ -138,6 +138,8 @@ class OperatedCluster(SimulatedCluster):
         """End the node on a machine, and let no fault start it again."""
         self.members[at].holds += 1
         self.kill(at)
+        # If it has never been a member, another machine may get its ID.
+        self._applying = {id: there for id, there in self._applying.items() if there != at}
 
     def lose_disk(self, at: int) -> None:
         """End the node on a machine, and empty its disk."""
