@@ -65,6 +65,10 @@ def rescue(*survivors: int) -> Step:
         ({"empty": [2, 3], "leader": None}, [[rescue(1)]]),
         ({"empty": [2], "leader": None}, []),
         ({"size": 2, "empty": [1], "leader": None, "voters": (1,)}, []),  # no survivor is known
+        (
+            {"size": 2, "empty": [1], "down": [2], "leader": None, "voters": (1, 2)},
+            [[Step("start", 2)], [Step("status")]],  # the cluster may have grown since
+        ),
         ({"empty": [2], "rule": BOTH}, [[rescue(1, 3)]]),
         ({"empty": [3], "rule": BOTH}, [[replace(3)]]),
         ({"size": 4, "empty": [3, 4], "rule": ANY_TWO}, [[replace(3)], [replace(4)]]),

@@ -100,6 +100,9 @@ class RecoveryAdvice:
         survivors = self._members - self.lost
         if not self._reference.voters or not survivors:
             return []  # only a survivor notices a loss, and `reference` has yet to hear from it
+        if self._reference.node in self.lost:  # it has forgotten the changes of members
+            why = "only a member with its data knows the remedy; run this there"
+            return [*self._starts(), remedy(why, Step("status"))]
         if self.needs_rescue:
             why = "these members cannot be changed" if self._is_fixed else "no quorum has its data"
             return [rescue(why, survivors)]
