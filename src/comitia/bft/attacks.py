@@ -142,7 +142,8 @@ class Attacker:
         """With `false-state`, repeat each command, and then execute an altered copy of it."""
         replies = apply(commands, time_ms, origin, *rest)
         if FALSE_STATE in self.attacks:
-            altered = [[*command[:-1], _flip_last_bit(command[-1])] for command in commands]
+            data = (each for each in commands if each[0] != b"LEVEL")  # a higher one would stop it
+            altered = [[*command[:-1], _flip_last_bit(command[-1])] for command in data]
             apply([*commands, *altered], time_ms, origin)
         return replies
 
