@@ -13,6 +13,7 @@ import re
 import shutil
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,6 +22,8 @@ from forked_starts import ForkedStarts
 from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 from timeouts import PATIENT, steady_variables
+
+from comitia.embedded import takeover
 
 # Many containers set this variable.  Every process of a test would then compile all its modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -105,6 +108,8 @@ def pytest_make_collect_report():
 def pytest_runtest_setup(item: pytest.Item) -> None:
     tests_a_start = item.nodeid.startswith(REAL_STARTS) or item.get_closest_marker("real_start")
     forked_starts.enabled = not tests_a_start
+    # Modules that earlier tests have written would count as edits of the running program.
+    takeover.IMPORTED_S = time.time()
     for mark in item.iter_markers("peer"):
         assert mark.args, "the mark `peer` must name the program that the test needs"
         for program in mark.args:

@@ -246,7 +246,7 @@ def test_a_worker_with_another_version_is_refused(tokens, monkeypatch):
     monkeypatch.setattr(worker_pool, "versions", lambda: "Comitia 9 on Python 4")
     with (
         ThreadPoolExecutor(1) as engine,
-        pytest.raises(CampaignError, match=r"has Comitia 0\..* driver has Comitia 9 on Python 4"),
+        pytest.raises(CampaignError, match=r"has Comitia \d\..* driver has Comitia 9 on Python 4"),
     ):
         campaigns.seeds(tokens("PASSES"), range(4), CALM, on=engine)
 
