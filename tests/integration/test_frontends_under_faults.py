@@ -49,7 +49,7 @@ def test_a_member_with_further_services_can_be_replaced(tmp_path: Path) -> None:
         shutil.rmtree(tmp_path / "n3")
         cluster.start(3)
         asyncio.run(FaultInjector(cluster, PartitionProxy({}), Random(1), slack=2).replace(3))
-        assert wait(lambda: cluster.serving(3), "the new member").node == 4
+        assert wait(lambda: cluster.serving(3), "the new member").node == 3_001_000
     finally:
         cluster.stop()
 

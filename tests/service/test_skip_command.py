@@ -155,7 +155,7 @@ def test_a_long_batch_of_short_commands_takes_effect_once(tmp_path, monkeypatch)
     monkeypatch.setenv("LONGEST_S", "0.3")
     scripts = [
         f"redis.call('INCR','n') {work}"
-        for work in ("for i=1,4000 do redis.call('GET',i) end", "for i=1,2e6 do end")
+        for work in ("for i=1,9000 do redis.call('GET',i) end", "for i=1,5e6 do end")
     ]
     with running(tmp_path, 1) as cluster:
         (address,) = cluster.addresses([1])

@@ -198,9 +198,10 @@ def test_a_missing_log_is_noticed(files) -> None:
     logs, snapshots = listed(files, "log"), listed(files, "snapshot")
     logs[-2].rename(aside := files / "aside")
     logs[-1].unlink()
-    snapshots[-1].write_bytes(b"")
-    for snapshot in snapshots[1:-1]:
+    for snapshot in snapshots[1:]:
         snapshot.unlink()
+    # A busy server skips snapshots, so the last one may be older than the logs that are left.
+    snapshots[0].with_suffix(logs[-1].suffix).write_bytes(b"")
     with pytest.raises(MigrationError, match="the logs end at"):
         read(files)
     aside.rename(logs[-2])
