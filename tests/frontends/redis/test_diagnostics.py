@@ -93,10 +93,10 @@ def test_info_has_every_field_that_exporters_read_and_in_the_form_of_redis(
 def test_a_command_that_holds_up_others_is_found_with_its_client(
     client: redis.Redis, port: int
 ) -> None:
-    redis.Redis(port=port).eval("for i = 1, 3000000 do end", 0)
-    client.eval("for i = 1, 3000000 do end return KEYS[1]", 1, "x" * 200)
+    redis.Redis(port=port).eval("for i = 1, 9000000 do end", 0)
+    client.eval("for i = 1, 9000000 do end return KEYS[1]", 1, "x" * 200)
     [newest, other] = client.slowlog_get()
-    assert newest["command"].startswith(b"EVAL for i = 1, 3000000 do end return KEYS[1] 1 xxx")
+    assert newest["command"].startswith(b"EVAL for i = 1, 9000000 do end return KEYS[1] 1 xxx")
     assert newest["command"].endswith(b"... (72 more bytes)")
     assert newest["duration"] >= 10_000
     assert newest["client_name"] == b"me"
@@ -111,7 +111,7 @@ def test_what_is_quick_is_not_blamed_for_what_is_slow_beside_it(
     client: redis.Redis, port: int
 ) -> None:
     with client.pipeline(transaction=False) as pipe:
-        pipe.set("a", 1).eval("for i = 1, 3000000 do end", 0).set("b", 1).execute()
+        pipe.set("a", 1).eval("for i = 1, 9000000 do end", 0).set("b", 1).execute()
     assert [each["command"].split()[0] for each in client.slowlog_get()] == [b"EVAL"]
 
 
@@ -203,7 +203,7 @@ def test_latency_is_told_by_command_and_by_event(client: redis.Redis, port: int)
     assert max(histogram[b"set"][b"histogram_usec"].values()) == 10
     assert b"latency-monitor-threshold" in client.execute_command("LATENCY", "DOCTOR")
     client.config_set("latency-monitor-threshold", 5)
-    client.eval("for i = 1, 3000000 do end", 0)
+    client.eval("for i = 1, 9000000 do end", 0)
     [[event, at_s, last_ms, most_ms]] = client.latency_latest()
     assert (event, last_ms) == (b"command", most_ms)
     assert client.latency_history("command") == [[at_s, last_ms]]
