@@ -63,6 +63,9 @@ class Life:
         newcomers = (self.grow, self.lose_machine, self.let_lost_machine_return, self.move)
         if procedure in (*newcomers, self.lose_disk_twice, self.revert_disk):
             return self.operator.sources == CURRENT and (procedure != self.grow or size < 5)
+        if procedure == self.lose_disk and self.go_back in self._changes_of_version:
+            # The release would rename the member, and refuse it at a newcomer that goes back.
+            return self.operator.sources == CURRENT
         return procedure != self.shrink or size > 3
 
     def _victim(self) -> Machine:
