@@ -8,6 +8,7 @@ import pytest
 
 from comitia.bft import gateway
 from comitia.bft.attacks import YEAR_MS
+from comitia.bft.objects import honest_differences
 from comitia.bft.objects.honest_differences import HonestDifferences
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.cluster_sim import backups
@@ -141,6 +142,12 @@ MUTANTS = [
         ],
         "false-state",
         "repair",
+    ),
+    Mutant(
+        "a replica takes the signers of its own state for rivals",
+        [(honest_differences, "snapshot_digest", nothing)],
+        "silence",
+        "no-repairs",
     ),
     Mutant(
         "a restore drops the object",

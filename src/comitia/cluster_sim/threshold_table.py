@@ -171,6 +171,7 @@ UNIFORM: dict[str, tuple[float, ...]] = {
 
 COSTS: dict[str, float] = {
     "frontends.etcd.auth:SCRYPT_COST": 2,
+    "bft.objects.honest_differences:POLL_MS": 0,  # or a rare poll must meet the sync of a vote
     "bft.objects.machine:AUDITED_FIRST": 2,
     "node.admin.certification:MARKER_S": 5.0,
     "ops.byzantine.certified_backup:GRACE_S": 1.0,

@@ -16,6 +16,7 @@ from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.messages import FetchState
+from comitia.protocols.pbft.state_transfer import snapshot_digest
 
 POLL_MS = 500
 FETCH_REST_MS = 5000
@@ -70,10 +71,13 @@ class HonestDifferences:
         if self._machine.missing_code:
             rivals = [*later.values()] if now_ms >= self._idle_until_ms else []
         elif replica.unproved_snapshot is not None:
+            # The replica's own vote waits for its disk, so the others may be first with that state.
+            state, content = replica.unproved_snapshot
+            own = snapshot_digest(state, content)
             rivals = [  # another build may write the same state in other bytes
                 [id for id in signers if host.peers.has_same(id, "options.state_format")]
-                for (sequence, _), signers in later.items()
-                if sequence == replica.unproved_snapshot[0].sequence
+                for (sequence, signed), signers in later.items()
+                if sequence == state.sequence and signed != own
             ]
         else:
             return []

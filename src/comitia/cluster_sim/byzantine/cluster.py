@@ -11,6 +11,7 @@ from comitia.bft.attacks import Attacker
 from comitia.bft.ledger import Ledger
 from comitia.bft.objects.code import FIRST
 from comitia.bft.replica_links import GatewaySettings
+from comitia.cluster_sim.byzantine.repair_check import RepairCheck
 from comitia.cluster_sim.cluster import FIRST_FRONTEND_PORT, SimulatedCluster
 from comitia.cluster_sim.durability_checks import DurabilityChecks
 from comitia.cluster_sim.member_checks import MemberChecks, lacks_code
@@ -121,6 +122,7 @@ class ByzantineCluster(SimulatedCluster):
         if id not in self.guilty:
             MemberChecks(self.world, self.history, host)
             DurabilityChecks(self.world, self.history, host)
+            RepairCheck(self.world, host)
 
 
 def _connect_without_tls() -> None:
