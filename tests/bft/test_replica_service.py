@@ -142,6 +142,7 @@ def test_what_would_change_something_is_left_to_the_order() -> None:
     ):
         told = host.ask(ReplicaQuery(-1, commands, time_ms))
         assert (told.digest, told.replies) == (b"", b""), commands
+    assert host.ask(ReplicaQuery(-1, [(b"GET", b"other")], 1500)).digest
     assert host.service.digest() == before
 
 

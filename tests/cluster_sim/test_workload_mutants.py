@@ -16,13 +16,16 @@ from comitia.frontends.sql import rqlite_api
 from comitia.frontends.zookeeper.missed_events import WatchRecovery
 from comitia.machines.etcd.users import PermittedRanges
 from comitia.machines.locks.state import LockTable
+from comitia.machines.redis import due_reads
 from comitia.machines.redis.watched_keys import WatchedKeys
 from comitia.machines.zookeeper.tree import DataTree
+from comitia.service.reads import Reads
 from comitia.sim.mutants import Mutant, edited
 from comitia.torture.workloads import EMBEDDED, HISTORIES, MODELS, RANDOM, WORKLOADS
 
 SEEDS = 30
 SEAT_CLIENT, LONG_LAG = 15, Threshold("engine.link:WRITER_LAG_S", (0.3,))
+GUARANTEE_CLIENTS = (13, 16, 19)
 MUTANTS = {
     "progress overtakes events":
         ("etcd", "none", WatchService, "_is_caught_up", "watch in self.current.all and", ""),
@@ -87,6 +90,25 @@ def test_the_clients_of_a_model_find_a_mutant(name):
                 assert violation.invariant in ("model", "watches", "atomicity"), violation
                 return
     pytest.fail(f"it has survived {SEEDS} seeds")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "method", "old", "new"),
+    [
+        (Reads, "_without_due", "if self.stale:", "if True:"),
+        (due_reads, "_is_due", "return not db.passed(", "return db.passed("),
+    ],
+    ids=["a read does not wait for the log", "only hidden keys count as due"],
+)
+def test_a_read_that_sees_an_expired_key_is_found(owner, method, old, new):
+    def violation(seed):
+        return simulate(seed, "redis", "none", 8, mix=MODELS, clients=GUARANTEE_CLIENTS).violation
+
+    with Mutant(old, edited(old, getattr(owner, method), old, new).attributes, owner).patched():
+        seed, found = next((seed, found) for seed in range(SEEDS) if (found := violation(seed)))
+    print(f"seed {seed}: {found.text}")
+    assert found.invariant == "expired-reads" and violation(seed) is None
 
 
 @pytest.mark.campaign

@@ -69,6 +69,22 @@ def test_packed_commands_do_what_lists_do(seed: int) -> None:
     assert packs > 250
 
 
+@pytest.mark.parametrize(
+    "text", ["GET {}", "exists {}", "MGET kept {}", "GET kept | HGET {} old", "HGET {} kept"]
+)
+def test_packed_reads_need_the_log_when_lists_do(text: str) -> None:
+    machine = Redis(LEVEL)
+    keys = "SET kept v | SET old v PX 5 | HSET hash kept 1 | HSETEX hash PX 7 FIELDS 1 old 1"
+    machine.apply([each.encode().split() for each in keys.split("|")])
+    verdicts = set()
+    for key in ("kept", "old", "hash", "missing"):
+        reads = [each.encode().split() for each in text.format(key).split("|")]
+        for now_ms in range(4, 9):
+            verdicts.add(verdict := machine.due_for(reads, now_ms))
+            assert machine.due_for(packed(reads), now_ms) == verdict, (reads, now_ms)
+    assert verdicts == {False, True}
+
+
 def test_shards_of_every_size_are_prefetched_and_found() -> None:
     """The slots of a dictionary have 1, 2 or 4 bytes, depending on its size."""
     machine = Redis(LEVEL)

@@ -130,13 +130,13 @@ def test_a_read_goes_through_the_log_if_the_protocol_has_no_index(parts, is_refu
     assert (parts.reads.take_requests(), parts.writes.queued) == ([], 1)
 
 
-def test_a_read_goes_through_the_log_if_a_key_has_expired(parts: Parts) -> None:
+def test_a_read_goes_through_the_log_if_its_key_has_expired(parts: Parts) -> None:
     parts.machine.apply([[*SET, b"PX", b"1"]], NOW_MS - 10)
     parts.read()
-    parts.reads.submit()
+    parts.reads.on_index(parts.submit_reads(), 0)
+    parts.reads.execute_ready()
     parts.writes.send()
-    assert parts.reads.take_requests() == []
-    assert parts.proposed() == [[GET]]
+    assert (parts.outcomes, parts.proposed()) == ([], [[GET]])
 
 
 def test_only_a_write_that_was_sent_times_out_as_unknown(parts: Parts) -> None:

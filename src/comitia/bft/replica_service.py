@@ -40,7 +40,7 @@ from comitia.machines.exactly_once import (
 )
 from comitia.machines.multiplexer import find_machine
 from comitia.machines.redis import Redis, only_reads
-from comitia.machines.state_machine import Command, StateMachine
+from comitia.machines.state_machine import Command, StateMachine, is_due_for
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
@@ -372,12 +372,13 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
     def _answer_read(self, client: NodeId, ask: ReplicaQuery) -> None:
         """Execute the read-only commands in the query `ask`, and send the replies to `client`.
 
-        If executing the commands would change data, for example by expiring keys, the replica does
-        not execute them, and sends an empty answer.
+        If the commands would change data, or could see a key that has expired, the replica does not
+        execute them, and sends an empty answer.
         """
         machine, packed = self.sessions.machine, b""
-        if all(map(only_reads, ask.commands)) and not machine.due(ask.time_ms):
-            packed = pack(machine.read(ask.commands, ask.time_ms))
+        commands = ask.commands
+        if all(map(only_reads, commands)) and not is_due_for(machine, commands, ask.time_ms):
+            packed = pack(machine.read(commands, ask.time_ms))
         self._send(client, ask.timestamp, packed, self._is_replier(ask.timestamp), 0)
 
     def _send_membership(self, client: NodeId) -> None:

@@ -9,9 +9,12 @@ from comitia.cluster_sim.member_checks import BatchId, ClusterHistory
 from comitia.cluster_sim.world import World
 from comitia.kernel import Slot
 from comitia.machines.exactly_once import Batch, decode_raw_batch
+from comitia.machines.multiplexer import find_machine
+from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply, pack_replies
 from comitia.node.host import Host
 from comitia.service.batching.pending import InFlightBatch, PendingBatch
+from comitia.service.command_stats import TimedBatch
 from comitia.service.outcome import NotExecuted
 from comitia.service.replicated import ReplicatedService
 
@@ -42,6 +45,7 @@ class ServiceChecks(HostObserver):
         self._after(service.sessions, "execute", self._executed, mark="hook.batch-executed")
         self._after(service.sessions, "encode", self._copy_made, mark="hook.batch-encoded")
         self._after(service.replies, "executed", self._check_work, mark="hook.batch-measured")
+        self._after(service.replies, "executed", self._check_expiry, mark="hook.batch-measured")
         self._after(service._proposals, "_send", self._sent, mark="hook.batch-sent")
         self._after(service._proposals, "refused", self._copy_refused, mark="hook.copy-refused")
         self._after(
@@ -67,6 +71,18 @@ class ServiceChecks(HostObserver):
         if (slot := self._host.applied) < (least := self._least.pop(reads, 0)):
             self._fail("fresh-reads", f"reads at slot {slot}, but {least} was applied before")
         self._history.reads += (each for each in reads.commands if each[0] in PURE_READERS)
+
+    def _check_expiry(self, _: None, timed: TimedBatch, *__: object) -> None:
+        service, reads = self._service, timed.pending
+        if service._reads.stale or service._reads._gate.no_writes is not None:
+            return
+        redis = find_machine(service.machine, Redis)
+        if redis is None or self._host.repair.damaged or service.stalls.reports:
+            return
+        if reads not in self._ids and redis.due(reads.since_ms):  # not through the log
+            for number, key in redis._keys_of(reads.commands):
+                if redis.time_ms < (redis._databases[number].deadline(key) or 0) <= reads.since_ms:
+                    self._fail("expired-reads", f"reads {key!r}, which had expired before")
 
     def _repeat_reads(self, *_: object) -> None:
         """Compare replies across a snapshot: unlike a digest, they depend on indexes and caches."""

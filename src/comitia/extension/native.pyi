@@ -45,6 +45,11 @@ class Packed(Sequence[list[bytes]]):
         Commands without a fast path are passed to `otherwise`, in order.
         """
 
+    def has_deadline_by(
+        self, deadlines: dict[int, Any], hashes: dict[bytes, int], time_ms: int, /
+    ) -> bool:
+        """Return whether `Keyspace.has_deadline_by` holds for any argument of any command."""
+
     def __iadd__(self, more: Iterable[Sequence[bytes]], /) -> Self | list[Sequence[bytes]]:
         """Append in place if `more` is packed too; otherwise return a list of all commands."""
 

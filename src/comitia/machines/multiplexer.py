@@ -31,6 +31,7 @@ from comitia.machines.state_machine import (
     OnReplies,
     Restorable,
     StateMachine,
+    is_due_for,
 )
 
 MARK = b"\xc1"
@@ -304,6 +305,18 @@ class Multiplexer(FileOwner):
         except Exception as error:  # noqa: BLE001 - see `Supervision`
             self.supervision.failed_aside(name, error)
             return True
+        return False
+
+    def due_for(self, commands: Sequence[Command], now_ms: Millis) -> bool:
+        """See `ReadClassifier`: each machine judges its own share of `commands`."""
+        runs = [(b"", commands)] if self._all_for_primary(commands) else self._runs(commands)
+        for name, run in runs:
+            try:
+                if is_due_for(self._routes[name], run, now_ms):
+                    return True
+            except Exception as error:  # noqa: BLE001 - see `Supervision`
+                self.supervision.failed_aside(name, error)
+                return True
         return False
 
     def facts(self) -> Mapping[str, str]:

@@ -66,8 +66,8 @@ class StateMachine(Protocol):
     def due(self, now_ms: Millis) -> bool:
         """Return whether any stored item, such as a key with a TTL, expires at or before `now_ms`.
 
-        If so, the caller must call `apply` before reading, because only `apply` advances the state
-        machine's clock and removes expired items.
+        Only `apply` advances the state machine's clock and removes expired items.  So a read that
+        could see one must be applied instead: see `is_due_for`.
         """
 
     def facts(self) -> Mapping[str, str]:
@@ -88,6 +88,21 @@ class StateMachine(Protocol):
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the one in `chunks`.  Raises DecodeError if they are invalid."""
+
+
+class ReadClassifier(Protocol):
+    """Optional method of state machines whose reads each see only some of the items that expire."""
+
+    def due_for(self, commands: Sequence[Command], now_ms: Millis) -> bool:
+        """Return whether the reads `commands` could see an item that expires by `now_ms`."""
+
+
+def is_due_for(machine: StateMachine, commands: Sequence[Command], now_ms: Millis) -> bool:
+    """Return whether the reads `commands` must go through the log, lest they see expired items."""
+    if not machine.due(now_ms):
+        return False
+    due_for = getattr(machine, "due_for", None)  # `isinstance` takes microseconds for a protocol
+    return due_for is None or bool(due_for(commands, now_ms))
 
 
 @runtime_checkable

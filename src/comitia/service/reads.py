@@ -9,9 +9,10 @@ All reads of a turn form one batch, which waits in up to four stages:
 | `_awaiting_log` | this member to apply the log up to the index |
 | `_awaiting_disk` | its data, if they are not in memory (`comitia.service.prefetching`) |
 
-Stale reads skip the second and third stage.  If a key has expired, the batch goes through the log
-instead, since only an entry may remove that key.  So does a batch to which a protocol without
-`Replica.forwards_reads` gives no read index.
+Stale reads skip the second and third stage.  After the last stage, a client's reads go through the
+log if they could see a key that has expired, since only an entry may remove that key.  No earlier
+stage can tell: the member may still lack the key's deadline.  A whole batch goes through the log if
+a protocol without `Replica.forwards_reads` gives it no read index.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from typing import Protocol
 
 from comitia.kernel import Read, Request, Slot
 from comitia.machines.multiplexer import Multiplexer
-from comitia.machines.state_machine import Command, StateMachine
+from comitia.machines.state_machine import Command, StateMachine, is_due_for
 from comitia.node.flow_control import FlowControl
 from comitia.service.availability import ServiceGate
 from comitia.service.batching.pending import RESEND_MS, PendingBatch
@@ -100,20 +101,14 @@ class Reads:
     # -- the stages --
 
     def submit(self) -> None:
-        """Serve this turn's reads: at once if they may be stale, else by read index or log."""
+        """Serve this turn's reads: at once if they may be stale, else by a read index."""
         if not self._collecting.awaited:
             return
         reads, self._collecting = self._collecting, PendingBatch()
-        now_ms = self._member.now_ms()
-        has_expired_keys = self._gate.no_writes is None and self._machine.due(now_ms)
         if self.stale:
-            if has_expired_keys and not self._writes.in_flight:
-                self._writes.add_batch(PendingBatch(now_ms))  # an empty batch advances the time
             self._execute(reads)
-        elif has_expired_keys and reads.commands:  # a mere `sync` needs a read index, not a batch
-            self._writes.add_batch(reads)
         else:
-            self._request_index(reads, now_ms)
+            self._request_index(reads, self._member.now_ms())
 
     def new_token(self) -> int:
         """Return a number that no earlier request of this member had."""
@@ -143,10 +138,10 @@ class Reads:
         if self._member.forwards_reads:
             self._awaiting_index[token].asked_ms = 0  # `tick` repeats it
         else:
-            self._send_through_log(token)
+            self._send_through_log(self._awaiting_index.pop(token))
 
-    def _send_through_log(self, token: int) -> None:
-        self._writes.add_batch(self._awaiting_index.pop(token))
+    def _send_through_log(self, reads: PendingBatch) -> None:
+        self._writes.add_batch(reads)
         self._member.wake()
 
     def execute_ready(self) -> None:
@@ -164,17 +159,33 @@ class Reads:
                 self._execute(reads, prefetched=True)
 
     def _execute(self, reads: PendingBatch, prefetched: bool = False) -> None:
-        """Execute and answer `reads`, except for those that must first wait for the disk."""
+        """Execute and answer `reads`, except for those that must wait for the disk or the log."""
         if self._awaiting_disk is not None and not prefetched:
             self._awaiting_disk.set_aside(reads, self._member.now_ms)
+        now_ms = self._member.now_ms()
+        if reads.commands and self._gate.no_writes is None:
+            reads = self._without_due(reads, now_ms)
         if not reads.commands:  # only `sync` calls are left, which get no replies
             self._replies.callback(reads)(())
             return
         timed = self._replies.running_reads = self._replies.timed(reads, logged=False)
-        replies = self._machine.read(reads.commands, self._member.now_ms(), timed.on_replies)
+        replies = self._machine.read(reads.commands, now_ms, timed.on_replies)
         self._replies.running_reads = None
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
         self._replies.executed(timed, replies, reads=True)
+
+    def _without_due(self, reads: PendingBatch, now_ms: int) -> PendingBatch:
+        """Send the reads that could see an expired key through the log, and return the others."""
+        if not is_due_for(self._machine, reads.commands, now_ms):
+            return reads
+        if self.stale:
+            if not self._writes.in_flight:
+                self._send_through_log(PendingBatch(now_ms))  # an empty batch advances the time
+            return reads
+        due, others = reads.split(lambda commands: is_due_for(self._machine, commands, now_ms))
+        if due.awaited:
+            self._send_through_log(due)
+        return others
 
     # -- timeouts --
 
@@ -188,7 +199,7 @@ class Reads:
             if self._member.forwards_reads:
                 self._request_index(self._awaiting_index.pop(token), now_ms)
             else:
-                self._send_through_log(token)
+                self._send_through_log(self._awaiting_index.pop(token))
 
     def _take_older(
         self, cutoff_ms: int, refusal: NotExecuted

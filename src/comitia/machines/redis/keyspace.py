@@ -292,6 +292,14 @@ class Keyspace(ABC):
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key or field, in ms; infinity if there is none."""
 
+    @abstractmethod
+    def has_deadline_by(self, key: bytes, time_ms: int) -> bool:
+        """Return whether `key`, or one of its fields, has a deadline up to `time_ms`."""
+
+    def rules_out_due(self, commands: Sequence[Sequence[bytes]], time_ms: int) -> bool:
+        """Return whether a fast path finds no deadline up to `time_ms` for `commands`."""
+        return False
+
     def remove_expired_fields(self, most: int) -> int:
         """Remove up to `most` expired fields of hashes, and return their number.
 

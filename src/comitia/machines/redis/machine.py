@@ -25,6 +25,7 @@ from comitia.machines.redis.databases import (
     with_database,
     without_database,
 )
+from comitia.machines.redis.due_reads import sees_due
 from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
 from comitia.machines.redis.reply_limit import execute_within_budget, may_repeat_data
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
@@ -313,11 +314,12 @@ class Redis:
         return run(self._db, args)
 
     def due(self, now_ms: int) -> bool:
-        """Return whether any key expires by `now_ms`.
-
-        If so, the caller should call `apply`, which removes expired keys.
-        """
+        """Return whether any key or field expires by `now_ms`, so that `apply` would remove it."""
         return self._databases.next_deadline() <= now_ms
+
+    def due_for(self, commands: Sequence[Sequence[bytes]], now_ms: int) -> bool:
+        """See `ReadClassifier`."""
+        return sees_due(self._db, commands, now_ms)
 
     def forget(self, origin: int) -> None:
         """Drop the WATCHes of all clients of the member `origin`."""

@@ -111,9 +111,25 @@ class StoredRedis(Redis, FileOwner):
             self._report(error)
             raise
         finally:
-            if self._cache is not None:
-                self._cache.store.use(None)
-                self._databases.loaded_spot = 0
+            self._end_reads()
+
+    def due_for(self, commands: Sequence[Command], now_ms: int) -> bool:
+        if (cache := self._cache) is None:
+            return Redis.due_for(self, commands, now_ms)
+        cache.expect(self._addresses(commands))
+        try:
+            if is_due := Redis.due_for(self, commands, now_ms):
+                self._end_reads()  # no `read` may follow
+        except FileDamaged as error:
+            self._report(error)
+            raise
+        return is_due
+
+    def _end_reads(self) -> None:
+        """Drop the ranges that were prefetched for reads: the next batch makes them obsolete."""
+        if self._cache is not None:
+            self._cache.store.use(None)
+            self._databases.loaded_spot = 0
 
     @property
     def prefetches(self) -> bool:

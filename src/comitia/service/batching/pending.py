@@ -122,6 +122,21 @@ class PendingBatch:
             self.awaited = bool(self._calls)
         self.examined_calls = len(self._calls)
 
+    def split(
+        self, is_chosen: Callable[[Sequence[Command]], bool]
+    ) -> tuple[PendingBatch, PendingBatch]:
+        """Return a batch of the calls whose commands are chosen, and a batch of all others."""
+        chosen, others = PendingBatch(self.since_ms), PendingBatch(self.since_ms)
+        commands = iter(self.commands)
+        for count, done in self._calls:
+            call = [*islice(commands, count)]
+            if call and is_chosen(call):
+                chosen.add(call, self.size * count // len(self.commands), done)
+            else:
+                others.add(call, 0, done)
+        others.size, others.syncs = self.size - chosen.size, self.syncs
+        return chosen, others
+
     def wrap_callbacks(
         self, wrapper: Callable[[ReplyCallback, Sequence[Reply] | FailedOutcomes], None]
     ) -> None:
