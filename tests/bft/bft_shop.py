@@ -132,21 +132,25 @@ class Ticket:
     name: str
 
 
-class Warehouse:
-    """Too large for audits of single calls."""
+class Club:
+    """Uses the order of a set that its constructor does not make."""
 
     def __init__(self) -> None:
-        self.shelves = dict.fromkeys(range(60_000), 0)
-        self.labels: list[str] = []
+        self.cents: dict[str, int] = {}
 
     @comitia.command
-    def put(self, shelf: int) -> int:
-        self.shelves[shelf] += 1
-        return self.shelves[shelf]
+    def found(self) -> None:
+        self.members: set[str] = set()
 
     @comitia.command
-    def label(self, letters: str) -> None:
-        self.labels.append(f"{letters} {os.getpid()}")
+    def join(self, names: list[str]) -> None:
+        for name in names:
+            self.members.add(name)
+
+    @comitia.command
+    def share(self) -> None:
+        for place, name in enumerate(self.members):
+            self.cents[name] = place
 
 
 class NextShop(Shop):

@@ -242,6 +242,46 @@ def test_unfit_code_is_named_and_leaves_the_object_as_it_was(install, source, ca
     assert call(machine, old, "place", old.Order("b")).count("Order") == 2
 
 
+FORGETFUL = FIRST.replace("self.orders = []", "self.orders, self.fee, self.fees = [], 1, 0")
+HALF_UPGRADED = FORGETFUL + "    version = 2\n    def upgrade(self, old):\n        self.fee = 1\n"
+
+
+@pytest.mark.parametrize("source", [FORGETFUL, HALF_UPGRADED], ids=["same version", "new version"])
+def test_a_replica_objects_to_code_that_lacks_an_attribute(install, source):
+    before = founded(install(FIRST), kept := {})
+    machine = restarted(before, new := install(source), kept)
+    assert "self.fees, but the stored object lacks it" in machine.rehearse(new.digest)
+    machine = restarted(before, new := install(HALF_UPGRADED + "        self.fees = 0\n"), kept)
+    assert (machine.rehearse(new.digest), machine.omitted_trial) == ("", "")
+
+
+@pytest.mark.parametrize("level", [5, 6])
+def test_only_a_backup_of_a_released_version_may_lack_an_attribute(install, level):
+    before, tool = founded(old := install(FIRST)), OpaqueObjectMachine()
+    before.feature_level = lambda: level
+    call(before, old, "place", old.Order("a"))
+    tool.restore(before.snapshot())
+    tool.resume()
+    new = install(FORGETFUL)
+    assert ("self.fees" in restarted(tool, new).rehearse(new.digest)) == (level == 6)
+
+
+def test_an_owner_gets_the_result_of_the_trial(install):
+    before = founded(old := install(FIRST), kept := {})
+
+    def trial(source):
+        new = install(source)
+        service = ObjectService(SimpleRedis(), new.App, "index", 1000, kept)
+        service._object.feature_level = lambda: 6
+        service._object.restore(before.snapshot())
+        assert service.trial_of_code(old.digest) == "none, because it is in force"
+        return service.trial_of_code(new.digest)
+
+    assert trial(SECOND).startswith("passed")
+    with pytest.raises(ValueError, match=r"is unfit: App\.__init__ sets self\.fees"):
+        trial(HALF_UPGRADED)
+
+
 def test_the_version_never_goes_back(install):
     kept = {}
     machine = restarted(founded(install(SECOND), kept), old := install(FIRST), kept)
@@ -309,7 +349,8 @@ def test_a_released_cluster_keeps_its_header_until_all_replicas_can_switch(insta
 
 
 def test_a_restart_keeps_the_bytes_of_a_subclass_of_set(install):
-    app = install(SMALL.format("class Tags(set): ...", "self.tags = Tags(range(64, 0, -8))"))
+    source = SMALL.format("class Tags(set): ...", "self.tags = Tags(range(64, 0, -8))")
+    app = install(source + "    uses_set_order = False\n")
     machine = founded(app)
     call(machine, app, "run")
     assert restarted(machine, app).digest() == machine.digest()

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from bft_shop import Shop, SoldOut, Warehouse
+from bft_shop import Club, Shop, SoldOut
 from click.testing import CliRunner
 from timeouts import wait
 
@@ -20,8 +20,10 @@ import comitia
 from comitia.bft import BftClient, connect
 from comitia.bft.client_file import read_client_file
 from comitia.bft.objects.equal_code import equal_settings
+from comitia.bft.objects.machine import AUDITED_FIRST
 from comitia.cli import main
 from comitia.cli.commands.run import up
+from comitia.clients.admin import status_of
 from comitia.node.config import Config, ConfigError
 from comitia.node.member_settings import MemberSettings
 from comitia.node.storage import datadir
@@ -190,18 +192,31 @@ def test_an_object_serves_all_kinds_of_callers_across_a_crash_and_an_upgrade(tmp
 
 
 @pytest.mark.campaign
-def test_status_names_a_method_that_no_audit_of_a_call_has_caught(tmp_path, monkeypatch):
+def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
-    settings = {"object": f"{HERE}/bft_shop.py:Warehouse", "options": "audit_ms=1000"}
-    with running(tmp_path, **settings) as cluster:
-        with connect(Warehouse, cluster.client_file) as warehouse:
-            warehouse.put(1)
-            warehouse.label("the id of a process")
-            assert warehouse.put(1) == 2
-        words = ["status", "--node", cluster.http(1), "--keys", str(tmp_path / "keys")]
+    settings = {"object": f"{HERE}/bft_shop.py:Club", "options": "audit_ms=1000"}
+    with running(tmp_path, feature_level="5", **settings) as cluster:
 
-        def names_the_method():
+        def status():
             time.sleep(0.5)
-            return "Warehouse.label is not deterministic" in CliRunner().invoke(main, words).output
+            return CliRunner().invoke(main, ["status", "--client-config", str(cluster.client_file)])
 
-        wait(names_the_method, "the diagnosis", 240)
+        def slots(name):
+            return [getattr(status_of(cluster.http(id)), name) for id in cluster.ids]
+
+        with connect(Club, cluster.client_file) as club:
+            club.found()
+            wait(lambda: "Club.members holds a set" in status().output, "the warning", 60)
+            for _ in range(AUDITED_FIRST):
+                club.share()
+            club.join([f"farm{number}" for number in range(60, 0, -1)])
+            joined = max(slots("applied"))
+            wait(lambda: min(slots("snapshot")) >= joined, "a snapshot", 120)
+            for id in (3, 4):
+                cluster.kill(id)
+                cluster.start(id)
+            list(cluster.wait_until_served())
+            club.share()
+        wait(lambda: "correct replicas have different states" in status().output, "the split", 240)
+        assert status().exit_code == 1 and " lies" not in status().output
+        assert not any(status_of(cluster.http(id)).evidence for id in cluster.ids)

@@ -344,32 +344,6 @@ def test_bytecode_reveals_impure_methods_before_any_call():
     }
 
 
-def test_bytecode_reveals_methods_that_use_the_order_of_a_stored_set():
-    class Club:
-        @comitia.query
-        def listed(self):
-            return list(self.members), list(self.names)
-
-        @comitia.command
-        def draw(self):
-            return self._any()
-
-        def _any(self):
-            return self.members.pop()
-
-        @comitia.query
-        def text(self):
-            return ", ".join(self.members)
-
-        @comitia.query
-        def ordered(self):
-            return sorted(self.members), len(self.members), "a" in self.members
-
-    found = "the order of the set self.members"
-    expected = [("Club.draw", found), ("Club.listed", found), ("Club.text", found)]
-    assert impure_calls(Club, ["members"]) == expected
-
-
 def test_a_random_constructor_is_named():
     def make():
         shop = Shop()

@@ -98,6 +98,25 @@ def test_what_would_part_members_fails_with_its_name(replicas, call, reason):
         getattr(one, call)()
 
 
+class Tagged(Careless):
+    @comitia.command
+    def tag(self):
+        self.left["tags"] = set()
+
+
+class TaggedInAnyOrder(Tagged):
+    uses_set_order = False
+
+
+@pytest.mark.filterwarnings("error")
+def test_the_first_call_that_stores_a_set_gives_one_warning(replicas):
+    one, _ = replicas(Tagged)
+    with pytest.warns(UserWarning, match=r"Tagged\.tag: Tagged\.left holds a set"):
+        one.tag()
+    one.tag()
+    replicas(TaggedInAnyOrder)[0].tag()
+
+
 def test_an_order_that_depends_on_hashes_is_found():
     replicas = Replicas()
     one, _ = replicas(Careless)

@@ -37,6 +37,8 @@ class CodeRunner(Protocol):
 
     def objection_to_code(self, name: str) -> str: ...
 
+    def trial_of_code(self, name: str) -> str: ...
+
 
 class RecordKeeper(Agreement):
     """Checks the decisions of one replica's owner, and makes the host follow the record."""
@@ -46,6 +48,9 @@ class RecordKeeper(Agreement):
     ) -> None:
         self._host, self._node, self._machine, self._runner = host, node, machine, runner
         self._followed: tuple[int, int, bool] | None = None
+
+    def trial_of_code(self, name: str) -> str:
+        return self._runner.trial_of_code(name)
 
     def report(self) -> RecordReport:
         return report_of(self._node)

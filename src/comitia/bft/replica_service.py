@@ -178,6 +178,10 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         """Return why this replica's owner must not approve the code `name`, or ""."""
         return "these replicas run no object"
 
+    def trial_of_code(self, name: str) -> str:
+        """Return the result of a trial of the code `name`.  Raises ValueError with an objection."""
+        raise ValueError(self.objection_to_code(name))
+
     # Events of the Redis databases, for programs that embed a replica.
 
     @property

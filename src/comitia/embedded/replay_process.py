@@ -1,7 +1,7 @@
 """Replays calls of a user's class in a process with another PYTHONHASHSEED.
 
 A method that depends on the order of a set gives other results there.  The pytest fixture
-`replicas` checks tests in this way, and a PBFT replica finds the call at which it began to differ.
+`replicas` checks tests in this way.
 """
 
 from __future__ import annotations

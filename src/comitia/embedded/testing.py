@@ -4,7 +4,8 @@ Each command runs on all replicas, and the test fails on anything that would mak
 diverge: the clock, random numbers, `id()`, files, or an order that depends on hashes or on a set's
 history.  It also fails if a value cannot be serialized, a query changes the object, or a command
 raises after a change.  One replica is restored from a snapshot after each command, and one runs in
-a process with another hash seed.
+a process with another hash seed.  A stored set gives a warning, since only some data show a
+use of its order.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import atexit
 import os
 import threading
+import warnings
 from collections.abc import Callable
 from functools import cache
 from importlib import import_module
@@ -28,6 +30,7 @@ from comitia.embedded.machine import NOT_EXECUTED, ObjectMachine
 from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.replay_process import ReplayProcess, answer_replays
 from comitia.embedded.serialization import UNREADABLE
+from comitia.embedded.stored_sets import stored_set
 from comitia.embedded.upgrades import missing_attributes
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
@@ -80,7 +83,7 @@ class InMemoryCluster:
         self._machines, self._restored = [ObjectMachine(made), *others], ObjectMachine(make())
         for machine in (*self._machines, self._restored) if start else ():
             machine.restore(start)
-        self.start = start
+        self.start, self._set_warning = start, ""
         """The snapshot with which the present code began; empty for the first code."""
         self.log: list[tuple[int, list[bytes]]] = []
         """The commands that the present code has executed, with their times."""
@@ -166,6 +169,7 @@ class InMemoryCluster:
         before = machines[0].pack_object()
         replies = [machine.apply([command], time_ms)[0] for machine in machines]
         states = [self._state(machine, name) for machine in machines]
+        self._warn_of_set(name)
         for reply, state, machine in zip(replies, states, machines, strict=True):
             who = "a member that was restored" if machine is self._restored else "another member"
             if state != states[0]:
@@ -184,6 +188,12 @@ class InMemoryCluster:
         chunks = list(machines[0].snapshot())
         self._restored.restore(chunks)
         return replies[0]
+
+    def _warn_of_set(self, name: str) -> None:
+        machine = self._machines[0]
+        if not self._set_warning and (text := stored_set(machine.serializer, machine.object)):
+            self._set_warning = text
+            warnings.warn(f"{name}: {text}", stacklevel=1)
 
     def _state(self, machine: ObjectMachine, name: str) -> bytes:
         try:

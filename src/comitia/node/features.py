@@ -79,6 +79,10 @@ class Agreement:
         """
         raise ValueError(NO_RECORD)
 
+    def trial_of_code(self, name: str) -> str:
+        """Try the code with the digest `name`, and return the result.  Raises ValueError."""
+        raise ValueError(NO_RECORD)
+
 
 class MemberPlacement:
     """Keeps the members' zones and priorities."""

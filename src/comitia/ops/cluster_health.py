@@ -14,7 +14,12 @@ from comitia.node.admin.status import NodeStatus
 from comitia.node.member_names import name_number, with_names
 from comitia.node.transport.handshake import answering_instead
 from comitia.ops.agreement import Agreement, agreement_of, dispute_remedies, repair_notes
-from comitia.ops.byzantine.accusations import diagnoses, faulty_replicas, repaired_faults
+from comitia.ops.byzantine.accusations import (
+    diagnoses,
+    differing_replicas,
+    faulty_replicas,
+    repaired_faults,
+)
 from comitia.ops.byzantine.agreed_status import (
     MEMBERS_ASK,
     MEMBERS_ASK_WARNING,
@@ -200,7 +205,7 @@ def _assess_replicas(replicas: ReplicaStatuses, failed: Mapping[int, str]) -> Cl
     for id in replicas:
         if troubles.get(id) == no_answer_message(id):
             troubles[id] = f"n{id} runs, but the other replicas do not reach it"
-    troubles = missing_code(replicas) | troubles | faulty
+    troubles = differing_replicas(replicas) | missing_code(replicas) | troubles | faulty
     tolerance = tolerance_of(agreed, len(members), len(troubles), len(faulty))
     served = _replica_services(replicas)
     notes = [

@@ -105,6 +105,6 @@ def _explain(method: str, disagreement: Disagreement) -> Reply | Exception:
         return interpret(method, results[0])
     return NotDeterministic(
         f"the replicas gave different replies to {method}: it is not deterministic, or an earlier "
-        "command was not, which `comitia status` will name, or their code differs; "
+        "command was not, or their code differs; "
         f"{calls.DETERMINISM_ADVICE}"
     )

@@ -14,6 +14,7 @@ import msgspec
 from comitia.bft.messages import digest
 from comitia.bft.objects.classes import KnownClasses
 from comitia.bft.objects.environment import environment
+from comitia.bft.objects.instances import SORTED_SETS
 from comitia.bft.objects.program import Program, Source, imported, program_of
 from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
 from comitia.bft.objects.state import (
@@ -29,6 +30,7 @@ from comitia.embedded.errors import NotDeterministic
 from comitia.embedded.lifecycle import check_class
 from comitia.embedded.machine import MAX_BYTES, OutdatedCode
 from comitia.embedded.serialization import SerializationError
+from comitia.embedded.stored_sets import stored_set
 from comitia.embedded.upgrades import attribute_names, missing_attributes, run_upgrade
 from comitia.errors import Error
 from comitia.kernel import DecodeError
@@ -115,10 +117,18 @@ class Code:
         except (DecodeError, SerializationError) as error:
             raise UnfitCode(str(error)) from error
 
-    def missing_attributes(self, data: bytes) -> list[str]:
-        """Return a message for each attribute of a new object that the one in `data` lacks."""
-        declared = attribute_names(self.construct())
-        return missing_attributes(self.serializer.load(data), declared)
+    @cached_property
+    def initial_set(self) -> str:
+        """A message that names a plain set in a new object, or ""."""
+        return self.plain_set(self.construct())
+
+    def plain_set(self, instance: object) -> str:
+        """Return a message that names a plain set whose order `instance` may use, or ""."""
+        return stored_set(self.serializer, instance, SORTED_SETS)
+
+    def missing_attributes(self, instance: object) -> str:
+        """Return a message about the attributes of a new object that `instance` lacks, or ""."""
+        return "; ".join(missing_attributes(instance, attribute_names(self.construct())))
 
 
 @cache

@@ -5,13 +5,16 @@ one.  The format names its code and its environment.  After an event at which co
 differ, such as a lack of memory, a replica has a format of its own, until a quorum has signed a
 later snapshot of it.  If f + 1 others sign another one instead, it fetches theirs.
 
+A replica whose object holds a set keeps a format of its own, because equal snapshots do not show
+that the set has the same order (ADR 19).
+
 A liar gains nothing by signing another format, because it could as well leave its lies unsigned.
 """
 
 from __future__ import annotations
 
 from comitia.bft.objects.machine import BftObjectMachine
-from comitia.kernel import Request, Slot
+from comitia.kernel import NodeId, Request, Slot
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
@@ -45,7 +48,7 @@ class HonestDifferences:
         if self._doubt_slot is not None and replica.snapshot >= self._doubt_slot and is_certified:
             self._doubt_slot = None
         # A reply is signed before `on_doubt` hears of its slot.
-        if self._doubt_slot is not None or self._machine.may_differ:
+        if self._doubt_slot is not None or self._machine.may_differ or self._machine.set_warning:
             return f" only n{replica.id}"  # the others may have failed at other places
         return f" {self._machine.code.format}"
 
@@ -74,8 +77,8 @@ class HonestDifferences:
             # The replica's own vote waits for its disk, so the others may be first with that state.
             state, content = replica.unproved_snapshot
             own = snapshot_digest(state, content)
-            rivals = [  # another build may write the same state in other bytes
-                [id for id in signers if host.peers.has_same(id, "options.state_format")]
+            rivals = [
+                [id for id in signers if _has_same_build(host, id)]
                 for (sequence, signed), signers in later.items()
                 if sequence == state.sequence and signed != own
             ]
@@ -87,3 +90,27 @@ class HonestDifferences:
         if self._machine.missing_code:
             self._snapshot_before_fetch = replica.snapshot
         return [FetchState()]
+
+
+def is_contradicted(host: HostAPI, replica: PbftReplica) -> bool:
+    """Return whether f + 1 others have signed other states, and no quorum a later one of `replica`.
+
+    If f + 1 replicas say so, correct ones differ, whatever their formats are.
+    """
+    for own in reversed(replica.snapshot_votes.get(replica.id, ())):
+        agrees = [
+            vote.digest == own.digest
+            for id in replica.members
+            for vote in replica.snapshot_votes.get(id, ())
+            if vote.sequence == own.sequence and (id == replica.id or _has_same_build(host, id))
+        ]
+        if agrees.count(False) > replica.faults:
+            return True
+        if agrees.count(True) >= replica.quorum:
+            return False
+    return False
+
+
+def _has_same_build(host: HostAPI, peer: NodeId) -> bool:
+    """Another build may write the same state in other bytes."""
+    return host.peers.has_same(peer, "options.state_format")

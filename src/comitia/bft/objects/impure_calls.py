@@ -1,8 +1,5 @@
 """Finds methods whose bytecode refers to a clock, to random numbers or to the process.
 
-It also finds those that use the order of a set which the object holds.  That order depends on the
-history of the set, so it differs at a replica that has loaded a snapshot.
-
 A finding is only a warning, since a method may use the time for nothing but a log line.
 """
 
@@ -17,7 +14,7 @@ import random
 import secrets
 import time
 import uuid
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -32,47 +29,26 @@ _IMPURE = (
     *(getattr(random, name) for name in random.__all__ if name != "Random"),
 )  # fmt: skip
 
-_KEEP_ORDER = ("list", "tuple", "iter", "enumerate", "zip", "str", "repr", "join")
 
-
-def impure_calls(kind: type, sets: Collection[str] = ()) -> list[tuple[str, str]]:
-    """Return pairs such as ("Stock.put", "time.time"); helpers in the same module count, too.
-
-    `sets` names the attributes of the object that are sets.
-    """
+def impure_calls(kind: type) -> list[tuple[str, str]]:
+    """Return pairs such as ("Stock.put", "time.time"); helpers in the same module count, too."""
     found = {
         (f"{kind.__name__}.{name}", source)
         for name, method in replicated_methods(kind).items()
-        for source in _sources(kind, inspect.unwrap(method.function), sets, set())
+        for source in _sources(kind, inspect.unwrap(method.function), set())
     }
     return sorted(found)
 
 
-def _sources(
-    kind: type, function: FunctionType, sets: Collection[str], seen: set[FunctionType]
-) -> Iterator[str]:
+def _sources(kind: type, function: FunctionType, seen: set[FunctionType]) -> Iterator[str]:
     seen.add(function)
-    for name in _ordered_attributes(function.__code__):
-        if name in sets:
-            yield f"the order of the set self.{name}"
     names = {**vars(builtins), **function.__globals__}
     for path, value in _references(function.__code__, names, kind):
         if any(type(value) is type(each) and value == each for each in _IMPURE):
             yield path
         elif isinstance(value, FunctionType) and value not in seen:
             is_helper = value.__module__ == function.__module__
-            yield from _sources(kind, value, sets, seen) if is_helper else ()
-
-
-def _ordered_attributes(code: CodeType) -> Iterator[str]:
-    """Yield the `name` of each `list(self.name)`, `self.name.pop()` and the like."""
-    words = [each.argval for each in dis.get_instructions(code) if each.opname != "PUSH_NULL"]
-    for before, owner, name, after in zip(
-        [None, *words], words, words[1:], words[2:], strict=False
-    ):
-        is_whole = not isinstance(after, str)  # not `list(self.name.attribute)`
-        if owner == "self" and (after == "pop" or (is_whole and before in _KEEP_ORDER)):
-            yield name
+            yield from _sources(kind, value, seen) if is_helper else ()
 
 
 def _references(code: CodeType, names: dict[str, Any], kind: type) -> Iterator[tuple[str, Any]]:

@@ -54,6 +54,10 @@ class SortedFrozenset(frozenset[Any]):
         return self
 
 
+SORTED_SETS = SortedSet, SortedFrozenset
+"""An object may store these.  It gets a warning, since `a - b` and `set(a)` do not sort."""
+
+
 def consists_of_attributes(kind: Any) -> bool:
     """Return whether `attributes_of` captures an instance; not so for a subclass of `list`."""
     return bool(fields(kind)) or kind.__new__ is object.__new__ or issubclass(kind, msgspec.Struct)

@@ -36,9 +36,10 @@ from comitia.bft.objects.calls import (
     VERSION,
 )
 from comitia.bft.objects.code import DECLARED_LEVEL, Code, CodeStore, UnfitCode
-from comitia.bft.objects.history import CallHistory
+from comitia.bft.objects.instances import SORTED_SETS
 from comitia.bft.objects.methods import Method, methods_of
 from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
+from comitia.bft.objects.set_warning import SetWarning
 from comitia.bft.objects.shared_constants import stored_constant
 from comitia.embedded.determinism import ExecutionContext
 from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
@@ -46,6 +47,7 @@ from comitia.embedded.machine import CHUNK, MAX_INLINE_ENTRIES, OutdatedCode
 from comitia.embedded.record_fields import fields
 from comitia.embedded.serialization import SerializationError, TooManyEntries
 from comitia.embedded.serialization.reduction import storage_of
+from comitia.embedded.stored_sets import has_set, may_use_set_order, stored_set
 from comitia.kernel import DecodeError, NodeId
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
@@ -64,6 +66,8 @@ ANY_GRAPH_LEVEL = 5
 """From this feature level on, all replicas can save long chains, any cycle, and `VALUE_TYPES`."""
 AGREED_CODE_LEVEL = 5
 """From this feature level on, a cluster that a released version has begun may agree on its code."""
+REFUSED_SETS_LEVEL = 6
+"""From this feature level on, all replicas can undo a call that stores a plain set."""
 CODE_PREFIX = b"\xc1code "
 """Begins a vote that names code.  Released replicas store only the vote's digest."""
 REPLY_BUDGET = 16 << 20
@@ -92,6 +96,8 @@ class Header(msgspec.Struct):
 
     While it is unset, as under released versions, each replica runs the code that it has.
     """
+    refuses_sets: bool | UnsetType = UNSET
+    """Set unless the code in force has run below `REFUSED_SETS_LEVEL`, and so may rely on sets."""
 
 
 def vote_for(code: str, initial: bytes = b"") -> bytes:
@@ -173,9 +179,11 @@ class BftObjectMachine(OpaqueObjectMachine):
         self.feature_level: Callable[[], int] = lambda: DECLARED_LEVEL
         """Returns the feature level of the cluster."""
         self.header = Header()
-        self.history = CallHistory()
+        self.set_warning = SetWarning()
         self.failed_switch = ""
         """Why the code that was agreed last has not taken effect, or ""."""
+        self.omitted_trial = ""
+        """Why the last `rehearse` could not try the code on the object, or ""."""
         self.may_differ = False
         """Set after an event at which correct replicas may differ; the service resets it."""
         self._methods: dict[bytes, Method] = {}
@@ -246,20 +254,29 @@ class BftObjectMachine(OpaqueObjectMachine):
             log.error(self.failed_switch)
         else:
             changes = {"version": code.version, "code": name, "calls": {}, "failed_audit": []}
+            if self._is_proposed(code) and self.feature_level() >= REFUSED_SETS_LEVEL:
+                changes["refuses_sets"] = True
             self._load(replace(header, **changes), data)
             log.info("new code is in force", code=name, version=code.version)
 
     def rehearse(self, name: str) -> str:
         """Try the code with the digest `name` on copies; return why it is unfit, or ""."""
-        header = self.header
+        self.omitted_trial = ""
         try:
             if (code := self.store.get(name)) is None:
                 return "this replica lacks it: start the replica with that code first"
-            if self.missing_code or name == header.code:
+            if name == self.header.code:
+                self.omitted_trial = "it is in force"
+                return ""
+            if self._is_proposed(code) and code.initial_set:
+                return code.initial_set
+            if self.missing_code:
+                self.omitted_trial = "your replica lacks the code in force, and so the object"
                 return ""
             try:
                 data = self._converted(code, DECLARED_LEVEL)
             except SerializationError as error:
+                self.omitted_trial = "the object cannot be saved until `__repair__` has run"
                 advice = f"let {self.kind.__name__}.__repair__(self) remove that value"
                 return "" if hasattr(code.kind, "__repair__") else f"{error}; {advice}"
             if data != self._converted(code, DECLARED_LEVEL):
@@ -268,8 +285,20 @@ class BftObjectMachine(OpaqueObjectMachine):
                 return f"its changes of records or enums need feature level {DECLARED_LEVEL}"
         except (UnfitCode, OutdatedCode) as error:
             return str(error)
-        for message in code.missing_attributes(data):
-            log.error(message)
+        return self._objection_to_object(code, code.serializer.load(data))
+
+    def _is_proposed(self, code: Code) -> bool:
+        """Return False for what may be the present code of a restored or a released cluster."""
+        return bool(self.header.code) or code.version > self.header.version
+
+    def _objection_to_object(self, code: Code, converted: object) -> str:
+        missing = code.missing_attributes(converted)
+        if missing and (self._is_proposed(code) or self.header.refuses_sets):
+            return missing
+        if missing:  # released versions have let it run
+            log.error(missing)
+        if self._is_proposed(code) and (text := code.plain_set(converted)):
+            return f"{text}; `upgrade` of a higher version can replace a set that is stored already"
         return ""
 
     def _released_agree(self, code: Code, converted: bytes) -> bool:
@@ -304,7 +333,6 @@ class BftObjectMachine(OpaqueObjectMachine):
         if (repair := getattr(code.kind, "__repair__", None)) is None:
             return
         self.code.activate()
-        self.history.pause()
         try:
             with stack_budget(METHOD_FRAMES), ExecutionContext(self.header.time_ms, 0):
                 repair(self.object)
@@ -316,7 +344,6 @@ class BftObjectMachine(OpaqueObjectMachine):
         header, old = self.header, self.header.version
         self.code.activate()
         self._methods = self._methods_in(self.code, version)
-        self.history.pause()
         header.version, header.calls, header.failed_audit = version, {}, []
         # An exception stops the replicas, all at this place, until their code is corrected.
         if (upgrade := getattr(self.object, "upgrade", None)) is not None:
@@ -331,8 +358,8 @@ class BftObjectMachine(OpaqueObjectMachine):
             code = self.store.get(header.code)
         elif header.version:
             code = self.store.before_agreement()
-        if code is not self.code:
-            self.history = CallHistory()
+        self.may_differ = self.may_differ or bool(self.set_warning)
+        self.set_warning = SetWarning()
         if code is None:
             if header.code:
                 log.error("the code in force is missing: nothing is executed", code=header.code)
@@ -343,8 +370,12 @@ class BftObjectMachine(OpaqueObjectMachine):
             with gc.paused():
                 self.object = code.serializer.load(data if header.version else self.initial)
             self.code, self._stored, self._methods = code, None, methods
-            self.history.begin_loaded([msgspec.msgpack.encode(header), data])
+            self._look_for_set()
         self.header, self.failed_switch = header, ""
+
+    def _look_for_set(self) -> None:
+        if not self.set_warning:
+            self.set_warning.give(stored_set(self.code.serializer, self.object))
 
     def _methods_in(self, code: Code, version: int, is_agreed: bool = False) -> dict[bytes, Method]:
         if version > code.version:
@@ -384,7 +415,6 @@ class BftObjectMachine(OpaqueObjectMachine):
             return self._answer_without_method(command)
         if self._reply_budget <= 0:
             return TRY_AGAIN + b"earlier calls of this request, or their replies, were too long"
-        self.history.add(command, header.time_ms, origin)
         word = command[0]
         header.number += 1
         count = header.calls[word] = header.calls.get(word, 0) + 1
@@ -430,8 +460,12 @@ class BftObjectMachine(OpaqueObjectMachine):
         limit: float = MAX_COMPARED_ENTRIES
         if self.feature_level() < ANY_GRAPH_LEVEL:
             serializer, limit = self.code.released_serializer, math.inf
+        if self.header.number == 1 and self.feature_level() >= REFUSED_SETS_LEVEL:
+            self.header.refuses_sets = True  # a new cluster may begin before its level has risen
+        classes_before: set[Any] = set()
+        classes_after: set[Any] = set()
         try:
-            before = serializer.save(self.object, MAX_AUDITED_ENTRIES)
+            before = serializer.save(self.object, MAX_AUDITED_ENTRIES, classes_before)
             copy = serializer.load(before)
         except (TooManyEntries, SerializationError, DecodeError):  # a snapshot reports errors
             return self._call(self.object, command, caller), []
@@ -439,12 +473,20 @@ class BftObjectMachine(OpaqueObjectMachine):
         reply = self._call(self.object, command, caller)
         second_reply = self._call(copy, command, caller)
         try:
-            after, second_after = serializer.save(self.object, limit), serializer.save(copy, limit)
+            after = serializer.save(self.object, limit, classes_after)
+            second_after = serializer.save(copy, limit)
         except TooManyEntries:
             return reply, []
         except SerializationError as error:
             self._undo(command, before, f"after {method.name}, {error}")
             return REFUSED + b"the object could not be saved after it; see a replica's log", []
+        is_refusing = self.header.refuses_sets and may_use_set_order(self.code.kind)
+        had_set, stores_set = (has_set(at, SORTED_SETS) for at in (classes_before, classes_after))
+        if is_refusing and stores_set and not had_set and not method.is_query:
+            # All replicas have the same copy, whatever their own objects have cached.
+            text = f"{method.name} was undone: {self.code.plain_set(serializer.load(after))}"
+            self._undo(command, before, text)
+            return UNDONE + text.encode(), []
         if (reply, after) != (second_reply, second_after):
             text = f"{method.name} is not deterministic, and was undone: {self._advice()}"
             self._undo(command, before, text)
@@ -455,6 +497,8 @@ class BftObjectMachine(OpaqueObjectMachine):
                 command, before, f"{method.name} is a query, and changed the object: {advice}"
             )
             return reply, []
+        if has_set(classes_after):
+            self._look_for_set()
         if reply.startswith(RAISED) and after != before and method.name not in self._half_done:
             self._half_done.add(method.name)
             log.warning(
@@ -490,7 +534,7 @@ class BftObjectMachine(OpaqueObjectMachine):
 
     def snapshot(self) -> Iterator[bytes]:
         can_fork = CAN_FORK and seams.simulator is None
-        return self.history.begin(self._snapshot(MAX_INLINE_ENTRIES if can_fork else math.inf))
+        return self._snapshot(MAX_INLINE_ENTRIES if can_fork else math.inf)
 
     def snapshot_without_fork(self) -> Iterator[bytes]:
         """Return the chunks of `snapshot` to a caller that waits for them anyway."""
@@ -505,14 +549,20 @@ class BftObjectMachine(OpaqueObjectMachine):
         if self._stored is not None:
             return chain([header], _equal_chunks(iter([self._stored])))
         self.code.activate()
-        serializer = self.code.serializer_at(self.feature_level())
         try:
-            pieces = iter([serializer.save_checked(self.object, inline_entries)])
+            pieces = iter([self._save_for_snapshot(inline_entries)])
         except TooManyEntries:
-            pieces = run_in_fork(lambda: serializer.save_checked(self.object))
+            pieces = run_in_fork(self._save_for_snapshot)
         except SerializationError as error:  # as with a full disk: the log grows meanwhile
             raise UnsavableState(str(error)) from error
         return chain([header], _equal_chunks(pieces))
+
+    def _save_for_snapshot(self, entries: float = math.inf) -> bytes:
+        serializer, classes = self.code.serializer_at(self.feature_level()), set[Any]()
+        data = serializer.save_checked(self.object, entries, classes)
+        if has_set(classes):  # of a call that was not audited
+            self._look_for_set()
+        return data
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         rest = iter(chunks)

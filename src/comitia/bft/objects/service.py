@@ -12,10 +12,9 @@ from msgspec import UNSET
 from comitia.bft.agreed_time import AgreedTimeMultiplexer
 from comitia.bft.messages import digest
 from comitia.bft.objects.calls import APPLICATION, DETERMINISM_ADVICE
-from comitia.bft.objects.code import CodeStore, KeptCode
-from comitia.bft.objects.diagnosis import Diagnosis
+from comitia.bft.objects.code import CodeStore, KeptCode, UnfitCode
 from comitia.bft.objects.equal_code import equal_settings
-from comitia.bft.objects.honest_differences import HonestDifferences
+from comitia.bft.objects.honest_differences import HonestDifferences, is_contradicted
 from comitia.bft.objects.impure_calls import impure_calls
 from comitia.bft.objects.machine import (
     BftObjectMachine,
@@ -27,7 +26,6 @@ from comitia.bft.objects.machine import (
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.bft.replica_service import ReplicaService
 from comitia.embedded.machine import OutdatedCode
-from comitia.embedded.record_fields import attributes_of
 from comitia.kernel import Node, NodeId, Propose, Record, Request, Slot
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.reply import Reply
@@ -37,12 +35,13 @@ from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.approvals import decode_enacted
 from comitia.protocols.pbft.state import VOTE_PREFIX, Permits, decode_canonical
-from comitia.system import seams
 
 VERSION_PREFIX = VOTE_PREFIX + b"\xc1version"
 CHECK_MS, REVOTE_MS = 50, 2000
 BLIND_REVOTE_MS = 10_000
 """The interval of votes at a replica that lacks the code in force, and so cannot count them."""
+FAREWELL_MS = 5000
+"""After all replicas have refused to begin, each stays this long, so that the others learn it."""
 
 
 class VersionVote(Record):
@@ -110,9 +109,10 @@ class ObjectService(ReplicaService):
         super().__init__(self._multiplexer, reads, deadline_ms)
         self._object = self._multiplexer.object_machine
         self._next_vote_ms = 0
-        self._objection: str | None = None  # to the installed code, once it has been rehearsed
-        self._objected_at = 0  # the feature level at that time
-        self._diagnosis = Diagnosis(self._object)
+        self._objection = ""  # to the installed code
+        self._rehearsed_at: tuple[int, str] | None = None  # the feature level and the code in force
+        self._stop_ms: int | None = None
+        self._has_logged_set = False
         self._differences = HonestDifferences(self._object)
         self.equal_settings = equal_settings(self._object.kind, not self._store.has_agreed)
 
@@ -124,9 +124,7 @@ class ObjectService(ReplicaService):
         super().attach(host)
         self._replica.permits = partial(self._permits, self._replica.permits)
         self._store.keep_installed()
-        new = attributes_of(self._store.installed.construct())
-        sets = [name for name, value in new.items() if type(value) in (set, frozenset)]
-        for method, source in impure_calls(self._object.kind, sets):
+        for method, source in impure_calls(self._object.kind):
             log.warning(f"{method} uses {source}, which is not deterministic: {DETERMINISM_ADVICE}")
 
     @property
@@ -139,7 +137,10 @@ class ObjectService(ReplicaService):
         return tuple(sorted(self._replica.members))
 
     def diagnosis(self) -> str:
-        return self._diagnosis.finding
+        if not self.member or not is_contradicted(self.host, self._replica):
+            return ""
+        cause = f"if the class is not deterministic, {DETERMINISM_ADVICE}"
+        return f"correct replicas have different states: {self._object.set_warning or cause}"
 
     @property
     def executes(self) -> bool:
@@ -161,9 +162,11 @@ class ObjectService(ReplicaService):
             "code_recorded": self._recorded_code if self.member else "",
             "code_format": machine.code.format if self.executes else "missing",
             "code_problem": machine.failed_switch,
+            "stored_set": str(machine.set_warning),
         }
-        if self._objection and installed != machine.header.code:
-            facts["code_problem"] = f"the code {installed} is unfit: {self._objection}"
+        objection = self._objection if machine.header.version else self._store.installed.initial_set
+        if objection and installed != machine.header.code:
+            facts["code_problem"] = f"the code {installed} is unfit: {objection}"
         return {name: value for name, value in facts.items() if value}
 
     def objection_to_code(self, name: str) -> str:
@@ -175,6 +178,21 @@ class ObjectService(ReplicaService):
             if self._store.obstacle:
                 return self._store.obstacle
         return self._object.rehearse(name)
+
+    def trial_of_code(self, name: str) -> str:
+        if objection := self.objection_to_code(name):
+            raise UnfitCode(f"the code {name} is unfit: {objection}")
+        if self._object.omitted_trial:
+            return f"none, because {self._object.omitted_trial}"
+        return "passed; it loads and upgrades a copy of the object, and finds all its attributes"
+
+    def _rehearse_installed(self) -> None:
+        """Try the installed code, unless that was done with this level and this code in force."""
+        name = self._store.installed.digest
+        if self._rehearsed_at != (now := (self.level, self.code_in_force)):
+            self._rehearsed_at, self._objection = now, self.objection_to_code(name)
+            if self._objection:
+                log.error(f"the installed code is unfit: {self._objection}", code=name)
 
     # Votes, which choose the code until the owners' record names it.
 
@@ -194,14 +212,36 @@ class ObjectService(ReplicaService):
         if not self.member:
             return requests
         requests += self._differences.requests(self.host, self._replica)
-        if seams.simulator is None and self.executes:
-            self._diagnosis.poll(self._replica)
         if (now_ms := elapsed_ms()) >= self._next_vote_ms:
             self._next_vote_ms = now_ms + CHECK_MS
+            self._log_set()
+            self._stop_if_refused(now_ms)
+            if self._recorded_code and self._object.may_switch:  # for the status
+                self._rehearse_installed()
             if (vote := self._due_vote()) is not None:
                 self._next_vote_ms = now_ms + (REVOTE_MS if self.executes else BLIND_REVOTE_MS)
                 requests.append(Propose(VERSION_PREFIX + msgspec.msgpack.encode(vote)))
         return requests
+
+    def _log_set(self) -> None:
+        warning = self._object.set_warning
+        if warning and not self._has_logged_set:
+            log.warning(f"this replica's results are not compared: {warning}")
+        self._has_logged_set = bool(warning)
+
+    def _stop_if_refused(self, now_ms: int) -> None:
+        """Raise UnfitCode once the log shows that the cluster is new, and that nobody begins it.
+
+        An empty disk does not show that: its replica may rejoin a cluster that runs this code.
+        """
+        machine, installed = self._object, self._store.installed
+        if machine.header.version or not installed.initial_set:
+            return
+        if machine.supporters((installed.version, digest(b"")), self._members) < len(self._members):
+            return
+        self._stop_ms = self._stop_ms or now_ms + FAREWELL_MS
+        if now_ms >= self._stop_ms:
+            raise UnfitCode(f"no new cluster begins with this code: {installed.initial_set}")
 
     def _due_vote(self) -> VersionVote | None:
         if self._recorded_code or self.member not in self._replica.members:
@@ -230,16 +270,14 @@ class ObjectService(ReplicaService):
         machine, installed = self._object, self._store.installed
         version, name = machine.header.version, installed.digest
         if not version:
+            if installed.initial_set:
+                return installed.version, b""
             founder = None if self._store.obstacle else self._store.get(name)
             contents = machine.initial if founder is None else vote_for(name, founder.initial)
             return installed.version, contents
         if not machine.may_switch or (machine.header.code is UNSET and self._store.obstacle):
             return installed.version, b""
-        if self._objection is None or (self._objection and self._objected_at != self.level):
-            self._objected_at = self.level
-            self._objection = self.objection_to_code(name)
-            if self._objection:
-                log.error(f"the installed code is unfit: {self._objection}", code=name)
+        self._rehearse_installed()
         if self._objection or name in machine.failed_switch:
             return version, b""
         return installed.version, vote_for(name)

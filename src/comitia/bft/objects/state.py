@@ -42,13 +42,15 @@ class StateSerializer(Serializer):
         self._names = {kind: name for name, kind in self._classes.items()}
         self._classes = {**(aliases or {}), **self._classes}
 
-    def save(self, instance: Any, entries: float = math.inf) -> bytes:
+    def save(
+        self, instance: Any, entries: float = math.inf, classes: set[Any] | None = None
+    ) -> bytes:
         """Return the bytes of the object.  Raises SerializationError and TooManyEntries.
 
         If both apply, it is the latter, whichever the order of a set lets the encoder meet first.
         """
         try:
-            return self._save(partial(self.pack, instance, entries))
+            return self._save(partial(self.pack, instance, entries, classes=classes))
         except SerializationError:
             if entries < math.inf:
                 options = Options(entries, by_value=True, in_pieces=True, for_signing=True)
@@ -57,9 +59,11 @@ class StateSerializer(Serializer):
                     counter.encode(instance)
             raise
 
-    def save_checked(self, instance: Any, entries: float = math.inf) -> bytes:
+    def save_checked(
+        self, instance: Any, entries: float = math.inf, classes: set[Any] | None = None
+    ) -> bytes:
         """Like `save`, for a snapshot: see `Serializer.pack_checked`."""
-        return self._save(partial(self.pack_checked, instance, entries))
+        return self._save(partial(self.pack_checked, instance, entries, classes))
 
     def _save(self, pack: Callable[[], bytes]) -> bytes:
         try:
@@ -130,8 +134,11 @@ class ReleasedStateSerializer(UndeclaredStateSerializer):
         super().__init__(root, classes)
         self.types = ReleasedTypes(object)
 
-    def save(self, instance: Any, entries: float = math.inf) -> bytes:
-        data = self._save(partial(self.pack, instance, entries, levels=RELEASED_LEVELS))
+    def save(
+        self, instance: Any, entries: float = math.inf, classes: set[Any] | None = None
+    ) -> bytes:
+        pack = partial(self.pack, instance, entries, classes=classes, levels=RELEASED_LEVELS)
+        data = self._save(pack)
         if data.startswith(bytes([0x92, PIECES])):  # a list of two, and its tag
             raise SerializationError(
                 f"{self.root.__name__} has a long chain or a cycle through a set, which needs "

@@ -69,6 +69,7 @@ BULK = 8
 _CALLED = frozenset({date, datetime, time, timedelta, Decimal})
 """Common types whose reduction is a call of the class."""
 _IPV6 = IPv6Address, IPv6Network
+_FIELDS_SETS = "__pydantic_fields_set__", "__fields_set__"
 
 Writer = Callable[["Encoder", Any, str], Any]
 """A method that returns the node of an instance, and gets the name of its class too."""
@@ -115,6 +116,7 @@ class Encoder:
         self._level = 0
         self._writers: dict[type, tuple[Writer, str]] = {}
         self._declares = classes.declares_fields and not classes.for_comparison
+        self._bookkeeping: set[int] = set()  # the ids of the sets that pydantic keeps for itself
         self._declared: set[type] = set()  # the classes whose declarations have been written
         self._scalars = SCALARS - {int, str} if options.careful else SCALARS
         self._as_is = self._scalars - {float} if options.for_signing else self._scalars
@@ -284,9 +286,13 @@ class Encoder:
 
     def _elements(self, elements: Collection[Any]) -> Sequence[Any]:
         self._count(len(elements))
+        if self._found is not None and id(elements) not in self._bookkeeping:
+            self._found.add(type(elements))
         return self._each(self._ordered(elements))
 
     def _class(self, value: type, name: str) -> Any:
+        if self._found is not None and issubclass(value, set | frozenset):  # of a `defaultdict`
+            self._found.add(set)
         return CLASS, self._classes.name(value)
 
     def _record(self, value: Any, name: str) -> Any:
@@ -360,6 +366,8 @@ class Encoder:
         kind: Any = type(value)
         way, name, arguments, state, items, pairs = reduce(value, self._classes)
         names: tuple[str, ...] = ()
+        if self._found is not None and type(state) is dict:
+            self._bookkeeping.update(id(state[key]) for key in _FIELDS_SETS if key in state)
         if way == NAMED:
             arguments = self._kept(value, arguments)
         elif way != CONVERTED and is_unordered(kind) and self._must_sort(value):
@@ -473,7 +481,7 @@ class Encoder:
 
 
 class EntryCounter(Encoder):
-    """Only counts entries, and passes over values that cannot be written."""
+    """Only counts entries and notes classes, and passes over values that cannot be written."""
 
     def _node(self, value: Any) -> Any:
         try:

@@ -16,7 +16,7 @@ import msgspec
 from comitia._deprecated.stored_names import CURRENT_NAMES, STORED_NAMES
 from comitia.embedded.record_fields import attributes_of, fields
 from comitia.embedded.serialization.decoder import decode
-from comitia.embedded.serialization.encoder import Encoder, Options
+from comitia.embedded.serialization.encoder import Encoder, EntryCounter, Options
 from comitia.embedded.serialization.errors import (
     UNREADABLE,
     NeedsPieces,
@@ -140,14 +140,28 @@ class Serializer:
         options = Options(entries, by_value=by_value, for_signing=signs, bounded=self.bounded)
         return self._pack_with(order, element, options)
 
-    def pack_checked(self, instance: Any, entries: float = math.inf) -> bytes:
+    def classes_in(self, value: Any, owner: object = None) -> set[Any]:
+        """Return the classes that `pack` would find in `value`, without passing through `owner`."""
+        classes: set[Any] = set()
+        counter = EntryCounter(
+            self, Options(classes=classes, in_pieces=True, bounded=self.bounded), list
+        )
+        if owner is not None:
+            counter.places[id(owner)] = 0
+        with gc.paused():
+            with_more_frames(SAVE_FRAMES, counter.encode, value)
+        return classes
+
+    def pack_checked(
+        self, instance: Any, entries: float = math.inf, classes: set[Any] | None = None
+    ) -> bytes:
         """Serialize the replicated object for a snapshot, and prove that the bytes can be read.
 
         Raises TooManyEntries, and a SerializationError that names the attribute at fault.
         """
         try:
             with gc.paused():  # the collector would examine all objects again and again
-                data = self.pack(instance, entries)
+                data = self.pack(instance, entries, classes=classes)
                 self._read_back(data)
         except (TooManyEntries, MemoryError):
             raise

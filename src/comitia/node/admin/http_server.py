@@ -216,6 +216,7 @@ class AdminApi:
                 Route("/profile", self.profile, methods=["POST"]),
                 Route("/members", self.members, methods=["POST"]),
                 Route("/record", self.record, methods=["GET", "POST"]),
+                Route("/record/trial", self.trial, methods=["POST"]),
                 Route("/reserve", self.reserve, methods=["POST"]),
                 Route("/quorums", self.quorums, methods=["POST"]),
                 Route("/leader", self.leader, methods=["POST"]),
@@ -433,6 +434,15 @@ class AdminApi:
             await host.operations.ask(agreement.request_for(decision))
 
         return await self._run_operation(request, perform, RECORD_BYTES)
+
+    async def trial(self, request: Request) -> Response:
+        """Try code on a copy of this replica's object."""
+
+        async def perform(body: bytes) -> dict[str, object]:
+            code = msgspec.json.decode(body, type=dict[str, str]).get("code", "")
+            return {"result": self._host.application.agreement.trial_of_code(code)}
+
+        return await self._run_operation(request, perform)
 
     async def reserve(self, request: Request) -> Response:
         """Hand out an unused node ID; the request must be sent to the leader."""

@@ -171,6 +171,7 @@ def for_client(status: NodeStatus) -> NodeStatus:
         for name, each in status.services.items()
     }
     facts = {name: fact for name, fact in status.facts.items() if name != "code_problem"}
+    diagnosis = status.diagnosis and "correct replicas have different states: ask an owner why"
     return msgspec.structs.replace(
-        status, evidence=evidence, diagnosis="", services=services, facts=facts
+        status, evidence=evidence, diagnosis=diagnosis, services=services, facts=facts
     )

@@ -34,6 +34,13 @@ def diagnoses(replicas: ReplicaStatuses) -> list[str]:
     return shared_items(findings, replicas.needed)
 
 
+def differing_replicas(replicas: ReplicaStatuses) -> dict[int, str]:
+    """Return the trouble of each replica that reports a difference, if f + 1 of them do."""
+    ids = [status.node for status in replicas.witnesses if status.diagnosis]
+    troubles = {id: f"n{id} has another state than some of its peers" for id in ids}
+    return troubles if len(ids) >= replicas.needed else {}
+
+
 def _dismissed_at(replicas: ReplicaStatuses, id: int) -> int:
     """Return the slot at which, as f + 1 replicas say, the owners have excused replica `id`."""
     slots = (status.facts.get(f"dismissed n{id}", "") for status in replicas.witnesses)

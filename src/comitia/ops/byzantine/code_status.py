@@ -40,6 +40,8 @@ def code_notes(replicas: ReplicaStatuses) -> Iterator[str]:
         yield f"the record names the code {recorded}, but {in_force} is still in force"
     for problem, names in _by_fact(replicas.witnesses, "code_problem").items():
         yield f"{', '.join(names)}: {problem}"
+    for warning, names in _by_fact(replicas.witnesses, "stored_set").items():
+        yield f"{', '.join(names)}: {warning}; until then, no false state or reply is proved"
 
 
 def _other_formats(replicas: ReplicaStatuses, in_force: str) -> Iterator[str]:

@@ -140,7 +140,8 @@ def command(
     settings = {"protocol": protocol, "reads": reads, "options": options}
     settings |= store_settings(store, cache_mb, served)
     settings["object"] = object_class or recorded_object(Path(data) / "n1")
-    replicated_class(settings["object"], served)  # fails here, and not in each node
+    # This fails here, and not in each node.
+    replicated_class(settings["object"], served, is_new=not (Path(data) / "n1").exists())
     if tls is not None:
         settings["tls"] = str(tls)
     if password_file is not None:

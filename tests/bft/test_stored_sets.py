@@ -1,0 +1,191 @@
+"""A stored set is refused in new code, and named in code that a released version has run."""
+
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+from test_code_switch import MEMBERS, call, founded, install, restarted  # noqa: F401 - a fixture
+
+import comitia
+from comitia.bft.objects import machine as machine_module
+from comitia.bft.objects import service as service_module
+from comitia.bft.objects.code import UnfitCode
+from comitia.bft.objects.honest_differences import HonestDifferences, is_contradicted
+from comitia.bft.objects.machine import OpaqueObjectMachine
+from comitia.bft.objects.service import ObjectService
+from comitia.bft.replica_redis import SimpleRedis
+from comitia.cli import main
+
+# ruff: noqa: F811 - the tests take the imported fixture
+pytestmark = pytest.mark.heavy
+
+SOURCE = """
+from collections import defaultdict
+from dataclasses import dataclass, field
+import comitia
+
+class Tags(set): ...
+
+@dataclass
+class Group:
+    names: object = field(default_factory=set)
+{header}
+class App:
+    def __init__(self):
+        self.count, self.members = 0, {initial}
+
+    @comitia.command
+    def store(self, argument=None):
+        self.count += 1
+        self.members = {stored}
+
+    @comitia.command
+    def add(self):
+        self.count += 1
+"""
+DECLARATION = "    uses_set_order = False\n"
+UPGRADE = "    version = 2\n    def upgrade(self, old):\n        self.members = {}\n"
+
+
+def source(initial="{}", stored="set()", header=""):
+    return SOURCE.format(initial=initial, stored=stored, header=header)
+
+
+def released(app, kept=None):
+    """Return a replica whose first call was executed at the level of the last release."""
+    machine = founded(app, kept)
+    machine.feature_level = lambda: 5
+    call(machine, app, "add")
+    assert b"refuses_sets" not in next(machine.snapshot())
+    machine.feature_level = lambda: 6
+    return machine
+
+
+def is_compared(machine):
+    nodes = (SimpleNamespace(id=id, snapshot=0, proof=(), quorum=3) for id in MEMBERS)
+    return len(set(map(HonestDifferences(machine).format, nodes))) == 1
+
+
+@pytest.mark.parametrize(
+    "stored",
+    ["set()", "{1}", "frozenset()", "Tags()", "defaultdict(set)", "[{'a': (Group(),)}]"],
+)
+def test_the_first_call_that_stores_a_plain_set_is_undone_whatever_the_data(install, stored):
+    machine = founded(app := install(source(stored=stored)))
+    for _ in range(2 * machine_module.AUDITED_FIRST):
+        with pytest.raises(comitia.NotDeterministic, match=r"App\.store .* App\.members holds a"):
+            call(machine, app, "store")
+    assert machine.object.count == 0 and is_compared(machine)
+
+
+def test_the_bookkeeping_of_pydantic_is_no_stored_set(install):
+    pytest.importorskip("pydantic")
+    header = "import pydantic\nclass Model(pydantic.BaseModel):\n    names: object\n"
+    machine = founded(app := install(source(stored="Model(names=argument or {1})", header=header)))
+    call(machine, app, "store", "a")
+    assert is_compared(machine) and is_compared(restarted(machine, app))
+    with pytest.raises(comitia.NotDeterministic, match=r"App\.members holds a set"):
+        call(machine, app, "store")
+
+
+def test_a_class_that_declares_that_it_uses_no_order_may_store_sets(install):
+    machine = founded(app := install(source("set()") + DECLARATION))
+    call(machine, app, "store")
+    assert not machine.code.initial_set and is_compared(restarted(machine, app))
+
+
+def test_the_sorted_set_of_an_argument_may_be_stored_and_gives_a_warning(install):
+    machine = founded(app := install(source(stored="argument")))
+    call(machine, app, "store", {"a"})
+    assert "App.members" in str(machine.set_warning) and not is_compared(machine)
+
+
+def test_a_released_class_keeps_running_with_a_warning_and_can_be_restored(install):
+    machine, tool = released(app := install(source())), OpaqueObjectMachine()
+    assert is_compared(machine)
+    call(machine, app, "store")
+    for each in (machine, restarted(machine, app)):
+        assert "App.members holds a set" in str(each.set_warning) and not is_compared(each)
+    tool.restore(machine.snapshot())
+    tool.resume()
+    restored = restarted(tool, app)
+    assert restored.rehearse(app.digest) == ""
+    restored.switch(app.digest)
+    assert restored.object.members == set() and not restored.header.refuses_sets
+
+
+@pytest.mark.parametrize("inline_entries", [1, 1000], ids=["in a fork", "inline"])
+def test_a_snapshot_finds_the_set_of_a_call_without_an_audit(install, monkeypatch, inline_entries):
+    machine = founded(app := install(source()))
+    call(machine, app, "add")
+    with monkeypatch.context() as patch:
+        patch.setattr(machine_module, "AUDITED_FIRST", 0)
+        call(machine, app, "store")
+    monkeypatch.setattr(machine_module, "MAX_INLINE_ENTRIES", inline_entries)
+    list(machine.snapshot())
+    assert "App.members holds a set" in str(machine.set_warning)
+    call(machine, app, "add")  # an audit does not blame the next call
+    assert machine.object.count == 3
+
+
+@pytest.mark.parametrize(
+    ("proposed", "is_refused"),
+    [
+        (source("set()") + "# a comment\n", True),
+        (source("{}"), True),  # the stored object still has it
+        (source("{}") + UPGRADE, False),
+        (source("set()") + DECLARATION, False),
+    ],
+    ids=["constructor", "stored", "upgraded", "declared"],
+)
+def test_proposed_code_is_refused_while_the_object_would_hold_a_set(install, proposed, is_refused):
+    before = released(install(source("set()")), kept := {})
+    machine = restarted(before, new := install(proposed), kept)
+    assert ("App.members holds a set" in machine.rehearse(new.digest)) == is_refused
+    if not is_refused:
+        machine.switch(new.digest)
+        assert machine.header.refuses_sets and not machine.set_warning
+        assert machine.may_differ  # until a quorum has signed its state
+
+
+def test_replicas_stop_only_once_the_log_shows_that_all_refuse_to_begin(install, monkeypatch):
+    monkeypatch.setattr(ObjectService, "_members", MEMBERS)
+    service = ObjectService(SimpleRedis(), install(source("set()")).App, "index", 1000)
+    assert "App.members holds a set" in service.status_facts()["code_problem"]
+    for id in MEMBERS:
+        service._stop_if_refused(id * service_module.FAREWELL_MS)
+        service._object.count_vote(id, *service._own_vote(), MEMBERS)
+    service._stop_if_refused(0)
+    with pytest.raises(UnfitCode, match=r"no new cluster .* App\.members holds a set"):
+        service._stop_if_refused(service_module.FAREWELL_MS)
+
+
+def test_up_refuses_such_a_class_at_once(install, tmp_path):
+    install(source("set()"))
+    words = ["up", "--protocol", "pbft", "--object", "switched_app:App", "--data", tmp_path / "new"]
+    done = CliRunner().invoke(main, [*map(str, words)])
+    assert done.exit_code == 2 and "App.members holds a set" in done.output
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "expected"),
+    [
+        (["aabb"], True),
+        (["abcd"], True),
+        (["aaab"], False),
+        (["aabb", "a b "], True),
+        (["aabb", "aaa "], False),
+    ],
+)
+def test_a_replica_notices_other_states_whatever_their_formats(snapshots, expected):
+    votes = {
+        id: [
+            SimpleNamespace(sequence=sequence, digest=digests[id - 1])
+            for sequence, digests in enumerate(snapshots)
+            if digests[id - 1] != " "
+        ]
+        for id in MEMBERS
+    }
+    replica = SimpleNamespace(id=1, members=MEMBERS, faults=1, quorum=3, snapshot_votes=votes)
+    host = SimpleNamespace(peers=SimpleNamespace(has_same=lambda *_: True))
+    assert is_contradicted(host, replica) == expected
