@@ -7,7 +7,12 @@ from collections.abc import Sequence
 from comitia.machines.redis.arguments import INT64_MAX, INT64_MIN, integer
 from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.commands.counters import OVERFLOW
-from comitia.machines.redis.field_expiry import has_expired, look_to_read, look_to_write
+from comitia.machines.redis.field_expiry import (
+    has_expired,
+    look_to_read,
+    look_to_read_all,
+    look_to_write,
+)
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import parse_count, pick_indexes
 from comitia.machines.redis.scan_arguments import cursor_of, options, without_flag
@@ -142,7 +147,7 @@ def hstrlen(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hgetall(db: Keyspace, args: Args) -> Reply:
     """HGETALL key"""
-    fields = look_to_read(db, args[1])
+    fields = look_to_read_all(db, args[1])
     return {} if fields is None else dict(fields.items())
 
 
@@ -152,7 +157,7 @@ def hgetall(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hkeys(db: Keyspace, args: Args) -> Reply:
     """HKEYS key"""
-    fields = look_to_read(db, args[1])
+    fields = look_to_read_all(db, args[1])
     return [] if fields is None else [*fields.names()]
 
 
@@ -162,7 +167,7 @@ def hkeys(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def hvals(db: Keyspace, args: Args) -> Reply:
     """HVALS key"""
-    fields = look_to_read(db, args[1])
+    fields = look_to_read_all(db, args[1])
     return [] if fields is None else [*fields.values()]
 
 
@@ -203,10 +208,10 @@ def hincrbyfloat(db: Keyspace, args: Args) -> Reply:
 def hrandfield(db: Keyspace, args: Args) -> Reply:
     """HRANDFIELD key [count [WITHVALUES]]"""
     if len(args) == 2:
-        fields = look_to_read(db, args[1])
+        fields = look_to_read_all(db, args[1])
         return fields.pick(db.databases.rng)[0] if fields else None
     count, with_values = parse_count(args[2:], b"WITHVALUES")
-    fields = look_to_read(db, args[1])
+    fields = look_to_read_all(db, args[1])
     if not fields:
         return []
     found = fields.at(pick_indexes(db.databases.rng, count, len(fields)))

@@ -10,8 +10,8 @@ While there is only one chunk, elements keep their insertion order, as in Redis.
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence, Set
 from itertools import accumulate, chain, islice
 from typing import Any, Generic, Self, TypeVar
 from zlib import crc32
@@ -111,6 +111,21 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
             found += self._rows[index].items()
             index += 1
         return self._starts[index] if index < len(self._rows) else 0, found
+
+    def among(self, names: Set[bytes]) -> Iterator[tuple[bytes, V]]:
+        """Yield the pairs of `names`, in the same order as `items`, but visit only their rows."""
+        for index in sorted({*map(self._index, names)}):
+            row = self._rows[index]
+            yield from ((name, row[name]) for name in filter(names.__contains__, row))
+
+    def _index(self, name: bytes) -> int:
+        return bisect_right(self._starts, crc32(name)) - 1
+
+    def _not_in(self, other: ChunkedDict[Any], index: int) -> set[bytes]:
+        """Return the keys in row number `index` that `other` lacks."""
+        start, end = (*self._starts[index : index + 2], _END)[:2]
+        rows = other._rows[bisect_right(other._starts, start) - 1 : bisect_left(other._starts, end)]
+        return {*self._rows[index]}.difference(*rows)
 
     def _row(self, name: bytes) -> dict[bytes, V]:
         rows = self._rows

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
+from operator import sub
 from typing import Any, Self
 
 from comitia.machines.redis.types.chunked_dict import ChunkedDict
@@ -25,7 +28,7 @@ class Hash(ChunkedDict[bytes]):
     It holds the deadlines of fields, but has no clock: see `field_expiry.py`.
     """
 
-    __slots__ = ("deadlines",)
+    __slots__ = ("_expiring", "deadlines")
 
     kind = "hash"
 
@@ -33,6 +36,7 @@ class Hash(ChunkedDict[bytes]):
         super().__init__()
         self.deadlines: SortedSet | None = None
         """The fields that expire, scored by their deadlines in ms; never empty.  Only read it."""
+        self._expiring: list[int] | None = None  # how many of them each row has
 
     def put(self, name: bytes, value: bytes) -> bool:
         """Set the field `name` to `value`, and keep its deadline; return whether it is new."""
@@ -56,17 +60,26 @@ class Hash(ChunkedDict[bytes]):
 
     def expire(self, name: bytes, deadline_ms: int) -> None:
         """Set the deadline of the field `name`, which must exist."""
-        if self.deadlines is None:
-            self.deadlines = SortedSet()
-        self.deadlines.put(name, float(deadline_ms))
+        if self.deadlines is None or self._expiring is None:
+            self.deadlines, self._expiring = SortedSet(), [0] * len(self._rows)
+        if self.deadlines.put(name, float(deadline_ms)):
+            self._expiring[self._index(name)] += 1
 
     def persist(self, name: bytes) -> bool:
         """Remove the deadline of the field `name`; return whether it had one."""
         if self.deadlines is None or not self.deadlines.discard(name):
             return False
+        assert self._expiring is not None
+        self._expiring[self._index(name)] -= 1
         if not self.deadlines:
-            self.deadlines = None
+            self.deadlines = self._expiring = None
         return True
+
+    def _cut(self, index: int) -> None:
+        super()._cut(index)
+        if self.deadlines is not None and self._expiring and len(self._expiring) < len(self._rows):
+            low = len(self._rows[index]) - len(self._not_in(self.deadlines, index))
+            self._expiring[index : index + 1] = low, self._expiring[index] - low
 
     def due(self, time_ms: int) -> int:
         """Return how many fields have a deadline up to `time_ms`."""
@@ -77,6 +90,21 @@ class Hash(ChunkedDict[bytes]):
         found = [] if self.deadlines is None else self.deadlines.order.part(0, count)
         return [name for _, name in found]
 
+    def persistent_at(self, positions: Iterable[int]) -> list[bytes]:
+        """Return some of the fields without a deadline, in a hash that has deadlines.
+
+        `positions` count these fields by row and name.  Only the rows of the result are visited.
+        """
+        assert self.deadlines is not None and self._expiring is not None
+        ends = [*accumulate(map(sub, map(len, self._rows), self._expiring))]
+        rows: dict[int, list[bytes]] = {}
+        found = []
+        for position in positions:
+            if (index := bisect_right(ends, position)) not in rows:
+                rows[index] = sorted(self._not_in(self.deadlines, index))
+            found.append(rows[index][position - ends[index]])
+        return found
+
     def expiring(self) -> Iterator[tuple[bytes, int]]:
         """Yield each field that has a deadline, with that deadline, in the order of `soonest`."""
         for deadline_ms, name in () if self.deadlines is None else self.deadlines.order:
@@ -86,7 +114,8 @@ class Hash(ChunkedDict[bytes]):
 
     def copy(self) -> Self:
         made = super().copy()
-        made.deadlines = None if self.deadlines is None else self.deadlines.copy()
+        if self.deadlines is not None and self._expiring is not None:
+            made.deadlines, made._expiring = self.deadlines.copy(), self._expiring.copy()
         return made
 
     def pieces(self) -> Iterator[Any]:

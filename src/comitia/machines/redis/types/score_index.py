@@ -5,9 +5,9 @@ Entries are stored in copy-on-write chunks ("rows" in the code) of at most `ROW`
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
-from itertools import chain
+from itertools import accumulate, chain
 from operator import itemgetter
 
 from comitia.machines.redis.lazy_free import LazilyFreed
@@ -83,6 +83,12 @@ class ScoreIndex(LazilyFreed):
             index += 1
             found += self._rows[index][: left - len(found)]
         return found
+
+    def at(self, positions: Iterable[int]) -> list[Entry]:
+        """Return the entries with the ranks `positions`."""
+        ends = [*accumulate(map(len, self._rows))]
+        places = ((bisect_right(ends, position), position) for position in positions)
+        return [self._rows[index][position - ends[index]] for index, position in places]
 
     def _find(self, position: int) -> tuple[int, int]:
         """Return (chunk number, offset in that chunk) of the entry with the rank `position`."""
