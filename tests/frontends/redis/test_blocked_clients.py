@@ -165,8 +165,11 @@ class Scene:
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)
 def test_who_waits_is_answered_alike(
-    scene: str, version: int, connect: Callable[[], Peer], peer: Callable[[], Peer]
+    scene: str, version: int, stage: Stage, peer: Callable[[], Peer], request: pytest.FixtureRequest
 ) -> None:
+    if scene == "what a group was has gone":  # from level 6 on, the errors are those of Redis 8
+        stage.cluster.knows[3] = 5
+    connect = request.getfixturevalue("connect")
     got, want = (Scene(each, version).play(SCENES[scene]) for each in (connect, peer))
     assert got == want
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 import redis
 from redis_peer import server_of
+from test_as_in_redis_8 import SCENES, assert_plays_as_expected
 
 from comitia.frontends.redis.commands.table import TABLE
 from comitia.frontends.redis.key_specs import specifications
@@ -54,4 +55,10 @@ def test_the_manual_lists_what_the_reported_version_has_and_comitia_lacks(ask):
                 missing.add(name.replace("|", " "))
     section = PAGE.read_text().partition("## Missing features")[2].partition("\nOf what only")[0]
     listed = set(re.findall(r"`([A-Z][A-Z -]+)`", section.partition("|---|")[2]))
-    assert listed - ours - {"CLIENT LIST", "XREADGROUP CLAIM"} == missing
+    assert listed - ours - {"CLIENT LIST"} == missing
+
+
+@pytest.mark.usefixtures("ask")
+@pytest.mark.parametrize("name", SCENES)
+def test_redis_8_gives_the_replies_that_other_tests_expect(name, peer):
+    assert_plays_as_expected(peer, name)

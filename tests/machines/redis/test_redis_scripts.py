@@ -513,3 +513,15 @@ def test_python_runs_during_a_long_script_and_with_it_the_watchdog(monkeypatch) 
     )
     assert run(Redis(LEVEL), "local s = ('x'):rep(2^20) for i = 1, 1e6 do end return #s") == 1 << 20
     assert len(looks) >= 100 and 1024 < looks[-1] < 10 * 1024
+
+
+def test_an_engine_from_before_level_6_answers_like_a_new_one() -> None:
+    """The keys of XREADGROUP with CLAIM are known only from that level on."""
+    script = "return redis.pcall('XREADGROUP', 'GROUP', 'g', 'c', 'CLAIM', 1, 'STREAMS', 's', '>')"
+    machines = Redis(5), Redis(6)
+    for machine in machines:
+        call(machine, "USER", "app", "on", "+@all", "~other")
+    assert "syntax error" in call(machines[0], "AS", "app", "EVAL", script, 0).text
+    call(machines[0], "LEVEL", 6)
+    raised, new = (call(machine, "AS", "app", "EVAL", script, 0) for machine in machines)
+    assert raised == new and "access" in new.text

@@ -376,7 +376,7 @@ def script_calls() -> list[list[bytes]]:
 @pytest.mark.heavy
 @pytest.mark.parametrize("version", [2, 3])
 def test_scripts_return_the_same(version: int, peer: Callable[[], Peer]) -> None:
-    pair = Pair(peer(), version)
+    pair = Pair(peer(), version, 5)  # from level 6 on, numbers have the digits of Redis 8
     assert [difference for args in script_calls() if (difference := pair.differs(args))] == []
 
 

@@ -156,3 +156,13 @@ def test_a_delivery_count_never_exceeds_an_integer_of_resp() -> None:
     (consumer,) = group[b"consumers"]
     listings = [call(machine, "XPENDING s g - + 9"), group[b"pending"], consumer[b"pending"]]
     assert [pending[-1] for (pending,) in listings] == [largest] * 3
+
+
+@pytest.mark.parametrize(("level", "idle_ms"), [(5, 900), (6, 0)])
+def test_a_consumer_that_begins_to_wait_is_seen_but_not_active(level: int, idle_ms: int) -> None:
+    machine, read = Redis(level), "XREADGROUP GROUP g one BLOCK 0 STREAMS s >"
+    for line in ("XADD s 1 f v", "XGROUP CREATE s g 0", read):
+        call(machine, line, 100)
+    call(machine, f"AWAIT arriving {read}", 1000)
+    (consumer,) = call(machine, "XINFO CONSUMERS s g", 1000)
+    assert (consumer[b"idle"], consumer[b"inactive"]) == (idle_ms, 900)

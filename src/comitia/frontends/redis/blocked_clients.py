@@ -23,6 +23,8 @@ from comitia.frontends.redis.local_replica_access import DatabaseEvents
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.key_listeners import BatchEvents, DatabaseKey
+from comitia.machines.redis.transactions import ARRIVING
+from comitia.machines.redis.version import REDIS_8_LEVEL
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.machines.state_machine import Command as Args
 from comitia.service.backend import Backend
@@ -38,6 +40,8 @@ CUT_OFF_S = 10.0
 """Blocked clients are disconnected when the cluster has not answered for this long."""
 POLL_S = 0.25
 """How often all blocked commands are retried if the backend does not report changed keys."""
+CLOCK_S = 0.1
+"""How often a member checks whether the time alone has made a command servable."""
 
 Replies = Sequence[Reply] | FailedOutcomes
 UnblockCallback = Callable[[Replies | None], None]
@@ -54,6 +58,9 @@ class BlockingOwner(Protocol):
     @property
     def db_events(self) -> DatabaseEvents | None:
         """Return the object that reports changed keys; None if the backend has none."""
+
+    def allows(self, level: int) -> bool:
+        """Return whether all members support the feature `level`."""
 
     def must_record(self, *levels: int) -> bool:
         """Return whether all members support one of the feature `levels`, which the log lacks."""
@@ -72,6 +79,7 @@ class BlockedClient:
     __slots__ = (
         "answered",
         "args",
+        "arriving",
         "busy",
         "command",
         "confirmed_empty",
@@ -95,6 +103,8 @@ class BlockedClient:
         self.writes = command.writes
         self.needs_level = False
         """Whether the log lacks the command's feature level; the next write records it."""
+        self.arriving = False
+        """Whether the log has yet to learn that the client waits: see `BlockingSpec.on_arrival`."""
         self.places = list(dict.fromkeys((number, key) for key in command.waits.keys(args)))
         self.rivals = command.waits.contention_group(args)
         self.timer: asyncio.TimerHandle | None = None
@@ -122,6 +132,7 @@ class BlockedClients:
         self._queues: dict[DatabaseKey, dict[Hashable, dict[BlockedClient, None]]] = {}
         self._new: list[BlockedClient] = []
         self._marked: dict[DatabaseKey, None] = {}  # the keys to check
+        self._timed: dict[DatabaseKey, None] = {}  # the keys to check every `CLOCK_S`
         self._serve_scheduled = self._checking = False  # whether a check is scheduled
         self._unanswered_s: float | None = None  # when the cluster stopped answering
 
@@ -144,6 +155,9 @@ class BlockedClients:
         """
         waiter = BlockedClient(command, args, number, answered)
         waiter.needs_level = self._server.must_record(command.level, command.changed)
+        assert command.waits is not None
+        if command.waits.on_arrival is not None:
+            waiter.arriving = self._server.allows(REDIS_8_LEVEL)
         if not self._waiters and self._db_events is not None:
             self._db_events.listen(self._on_batch)
         self._waiters[waiter] = None
@@ -155,6 +169,10 @@ class BlockedClients:
         if not self._checking:
             self._checking = True
             loop.call_later(self._pause_s, self._check)
+        if self._db_events is not None and command.waits.depends_on_time(args):
+            if not self._timed:
+                loop.call_later(CLOCK_S, self._check_timed)
+            self._timed.update(dict.fromkeys(waiter.places))
         self._new.append(waiter)
         self._mark(waiter.places)
         return waiter
@@ -233,6 +251,13 @@ class BlockedClients:
             self._ask(next(iter(self._waiters)))
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
+    def _check_timed(self) -> None:
+        """Check the keys of commands that depend on the time, while any client waits for them."""
+        self._timed = {place: None for place in self._timed if place in self._queues}
+        if self._timed:
+            self._mark(self._timed)
+            asyncio.get_running_loop().call_later(CLOCK_S, self._check_timed)
+
     def _mark(self, places: Iterable[DatabaseKey]) -> None:
         """Schedule a check whether any blocked client can now be served.
 
@@ -305,6 +330,7 @@ class BlockedClients:
         if isinstance(reply, NotExecuted) and reply.reason.passes:
             self._ask_later(waiter, replies)
         elif reply is None or reply is NULL_ARRAY:
+            waiter.arriving = False  # the command itself has done that
             self._on_empty(waiter)
         else:
             self._finish(waiter, replies)
@@ -317,7 +343,8 @@ class BlockedClients:
         """
         if not (waiter.busy or waiter.ended):
             waiter.busy = True
-            self._submit(waiter, _await_command(waiter), False, self._asked)
+            command = _await_command(waiter, ARRIVING if waiter.arriving else None)
+            self._submit(waiter, command, waiter.arriving, self._asked)
 
     def _ask_new(self, waiter: BlockedClient) -> None:
         if not waiter.confirmed_empty:
@@ -326,6 +353,8 @@ class BlockedClients:
     def _asked(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.busy = False
         reply = replies[0]
+        if not (isinstance(reply, NotExecuted) and reply.reason.passes):
+            waiter.arriving = False  # even on a full disk, the client may wait
         if waiter.ended:
             return
         if type(replies) is FailedOutcomes:
@@ -386,5 +415,6 @@ class BlockedClients:
             self._finish(waiter, waiter.end)
 
 
-def _await_command(waiter: BlockedClient) -> Args:
-    return with_database(waiter.number, [b"AWAIT", b"%d" % waiter.confirmed_empty, *waiter.args])
+def _await_command(waiter: BlockedClient, state: bytes | None = None) -> Args:
+    state = state or b"%d" % waiter.confirmed_empty
+    return with_database(waiter.number, [b"AWAIT", state, *waiter.args])

@@ -28,6 +28,8 @@ class ClientState(ClientConnection):
         "_refusing",
         "database",
         "last_command",
+        "lib_name",
+        "lib_version",
         "name",
         "plain",
         "restricted",
@@ -47,6 +49,8 @@ class ClientState(ClientConnection):
         super().__init__(server)
         self.server = server
         self.name = b""
+        self.lib_name = self.lib_version = b""
+        """The client's library, as CLIENT SETINFO has named it."""
         self.version = 2
         """The version of RESP."""
         self.database = 0

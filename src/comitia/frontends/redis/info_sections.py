@@ -117,6 +117,7 @@ def _store(server: ServerState) -> dict[str, object]:
 
 def _stats(server: ServerState) -> dict[str, object]:
     stats = server.stats
+    expired_keys, expired_fields = (0, 0) if server.db_events is None else server.db_events.expired
     return {
         "total_connections_received": server.accepted,
         "total_commands_processed": stats.total,
@@ -124,6 +125,8 @@ def _stats(server: ServerState) -> dict[str, object]:
         "rejected_connections": server.rejected,
         "keyspace_hits": stats.reads - stats.misses,
         "keyspace_misses": stats.misses,
+        "expired_keys": expired_keys,
+        "expired_subkeys": expired_fields,
         "evicted_keys": 0 if server.limiter is None else server.limiter.evicted,
         "total_error_replies": stats.errors.total(),
         **server.subscriptions.facts(),

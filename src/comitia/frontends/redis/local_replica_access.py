@@ -51,6 +51,11 @@ class DatabaseEvents:
         return self._databases.calls
 
     @property
+    def expired(self) -> tuple[int, int]:
+        """Return how many expired keys and fields this member has removed."""
+        return self._databases.expired_keys, self._databases.expired_fields
+
+    @property
     def scripts(self) -> int:
         """Return the number of cached scripts."""
         return self._databases.scripts

@@ -45,6 +45,10 @@ class BlockingSpec:
         None if error == WRONG_TYPE else error
     )
     """Maps an error of `servable` to the reply for a blocked client; None keeps it blocked."""
+    on_arrival: Callable[[Any, Args], None] | None = None
+    """Changes the state when a client begins to wait, from `REDIS_8_LEVEL` on; it is idempotent."""
+    depends_on_time: Callable[[Args], bool] = lambda args: False
+    """Returns whether the command can become servable although none of its keys changes."""
     scripts: bool = True
     """Whether scripts may call it with a timeout below feature level 5; it never blocks there."""
 

@@ -30,6 +30,7 @@ from comitia.machines.redis.lru import LruTracker
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.scripts.script_cache import ScriptCache
 from comitia.machines.redis.value_cache import ValueCache
+from comitia.machines.redis.version import REDIS_8_LEVEL
 from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
 from comitia.machines.reply_budget import ReplyBudget
 from comitia.machines.snapshot_chunks import as_chunk
@@ -166,8 +167,8 @@ class Databases:
         """The number of databases that clients may select: 16, but only 1 at feature level 0."""
         return COUNT if self.cluster.level else 1
 
-    def advance(self, time_ms: int) -> None:
-        """Move time forward, never back, and remove keys and fields whose deadline has passed."""
+    def advance(self, time_ms: int) -> tuple[int, int]:
+        """Move time forward, never back; remove expired keys and fields, and count each kind."""
         self.cluster.advance(time_ms)
         self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
@@ -175,12 +176,14 @@ class Databases:
         most = REMOVALS
         for db in self._used.values():
             most -= db.advance(self.cluster.time_ms, most)
+        keys = REMOVALS - most
         if self.notifier is not None:
             self.notifier.expired()
         for db in self._used.values():
             if most and db.next_deadline() <= db.time_ms:  # with room left, no key is due
                 most -= db.remove_expired_fields(most)
         lazy_free.free()
+        return keys, REMOVALS - most - keys
 
     def prepare_reads(self, now_ms: int) -> None:
         """Prepare the databases for read-only commands, which must not change replicated state.
@@ -205,7 +208,7 @@ class Databases:
         before = self.cluster.level
         self.cluster.raise_level(level)
         # Scripts get other globals and commands, whatever this member has run.
-        if before < 3 <= level or before < 5 <= level:
+        if any(before < each <= level for each in (3, 5, REDIS_8_LEVEL)):
             self.engine = None
             self.scripts.libraries.unload()
 

@@ -117,6 +117,8 @@ class Redis:
         self._postponed: dict[str, Callable[[], None]] | None = None  # listeners, while stalled
         self.calls = ScriptCallStats()
         """The commands that scripts of this member's clients have executed."""
+        self.expired_keys = self.expired_fields = 0
+        """How many of them the batches have removed since this member started."""
 
     @property
     def time_ms(self) -> int:
@@ -178,7 +180,9 @@ class Redis:
         databases = self._databases
         databases.origin = origin
         databases.calls = self.calls if told is not None else None
-        databases.advance(time_ms)
+        keys, fields = databases.advance(time_ms)
+        self.expired_keys += keys
+        self.expired_fields += fields
         if databases.notifier is None and databases.changes is None:
             replies = self._run(commands, told) if commands else []
         else:

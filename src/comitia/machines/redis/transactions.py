@@ -11,18 +11,21 @@ from collections.abc import Iterable, Sequence
 
 from comitia.machines.redis.acl import DEFAULT, DEFAULT_USER, AclUser, apply_rules
 from comitia.machines.redis.arguments import CommandError, integer
-from comitia.machines.redis.commands import DATA, run
+from comitia.machines.redis.commands import KNOWN, run
 from comitia.machines.redis.element_limit import quota
 from comitia.machines.redis.eviction import limit, used, victims, weigh
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import flags_of
 from comitia.machines.redis.store_choice import choose_store
 from comitia.machines.redis.types.lists import List
+from comitia.machines.redis.version import REDIS_8_LEVEL
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 Args = Sequence[bytes]
 
 REMOVED = Failure("OOM not executed: parts of it were removed to make room: see 'maxmemory'")
+ARRIVING = b"arriving"
+"""The state of a client that begins to wait: see `await_`."""
 _MALFORMED = Failure("ERR malformed command of a member")
 
 
@@ -152,21 +155,28 @@ def notify(db: Keyspace, args: Args) -> Reply:
 
 
 def await_(db: Keyspace, args: Args) -> Reply:
-    """AWAIT blocked command ...: an internal query whether a blocking command could succeed now.
+    """AWAIT state command ...: an internal query whether a blocking command could succeed now.
 
-    `command ...` is a blocking command, such as BLPOP, with its arguments.  `blocked` is 1 if the
-    client is already waiting, else 0.  The reply is a list.  Its first item says how many clients
-    blocked on this command could be served now.  The remaining items form the command to retry, in
-    which arguments such as XREAD's `$` are replaced by their current values.
+    `command ...` is a blocking command, such as BLPOP, with its arguments.  `state` is 1 if the
+    client is already waiting, else 0.  `ARRIVING` is like 0, but makes this a write that also
+    executes `BlockingSpec.on_arrival`.
+
+    The reply is a list.  Its first item says how many clients blocked on this command could be
+    served now.  The remaining items form the command to retry, in which arguments such as XREAD's
+    `$` are replaced by their current values.
     """
-    command = DATA.find(args[2:])
+    level = db.databases.cluster.level
+    command = KNOWN[level].find(args[2:])
     if isinstance(command, Failure) or command.waits is None:
         return _MALFORMED
     waits, asked = command.waits, args[2:]
+    arrives = args[1] == ARRIVING and level >= REDIS_8_LEVEL
     try:
+        if arrives and waits.on_arrival is not None:
+            waits.on_arrival(db, asked)
         return [waits.servable(db, asked), *waits.resolve_arguments(db, asked)]
     except CommandError as refusal:
-        if args[1] == b"0":
+        if arrives or args[1] == b"0":
             raise
         return waits.error_while_blocked(db, asked, refusal.failure) or [0, *asked]
 

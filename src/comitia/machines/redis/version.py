@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+REDIS_8_LEVEL = 6
+"""From this feature level on, XREADGROUP and the numbers of scripts behave as in Redis 8.4."""
+
 
 def redis_version(level: int) -> str:
     """Return the version whose commands the feature `level` enables."""

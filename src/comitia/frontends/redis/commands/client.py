@@ -52,8 +52,12 @@ def _authenticate(connection: ClientState, name: bytes, password: bytes) -> None
     server.access.admit(connection, user)
 
 
+def _is_word(text: bytes) -> bool:
+    return all(33 <= byte <= 126 for byte in text)
+
+
 def _name(connection: ClientState, name: bytes) -> None:
-    if not all(33 <= byte <= 126 for byte in name):
+    if not _is_word(name):
         raise CommandError(_BAD_NAME)
     connection.name = name
 
@@ -221,10 +225,19 @@ def client_setname(connection: ClientState, args: Args) -> Action:
 
 @commands.command(
     "CLIENT|SETINFO", 4, "noscript loading stale", since="7.2.0", group="connection",
-    summary="Accepted and ignored; client libraries send it on connect",
+    summary="Names the client's library, or its version",
 )  # fmt: skip
 def client_setinfo(connection: ClientState, args: Args) -> Action:
-    """CLIENT SETINFO attribute value"""
+    """CLIENT SETINFO LIB-NAME name | LIB-VER version"""
+    attribute, shown = args[2].upper(), text_of(args[2][:128])
+    if attribute not in (b"LIB-NAME", b"LIB-VER"):
+        return Failure(f"ERR Unrecognized option '{shown}'".replace("\r", " ").replace("\n", " "))
+    if not _is_word(args[3]):
+        return Failure(f"ERR {shown} cannot contain spaces, newlines or special characters.")
+    if attribute == b"LIB-NAME":
+        connection.lib_name = args[3]
+    else:
+        connection.lib_version = args[3]
     return OK
 
 
@@ -293,7 +306,8 @@ def _describe(connection: ClientState) -> bytes:
         f"db={connection.database} sub={counts[0]} psub={counts[1]} ssub={counts[2]} multi={multi} "
         "qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r "
         f"cmd={said} user={text_of(_user(connection))} redir={redirect} "
-        f"resp={connection.version}\n"
+        f"resp={connection.version} lib-name={connection.lib_name.decode()} "
+        f"lib-ver={connection.lib_version.decode()}\n"
     )
     return text.encode()
 

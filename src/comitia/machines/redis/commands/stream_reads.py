@@ -1,23 +1,27 @@
 """Reads streams as entries arrive: XREAD, and XREADGROUP for consumers that share the work.
 
 A group delivers each entry once.  The consumer that receives it keeps it until it sends XACK, or
-until another consumer claims it: see `stream_groups.py`.
+until another consumer claims it, by the option CLAIM or by the commands of `stream_groups.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import islice
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain, islice
+from operator import attrgetter
 from typing import NamedTuple
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
+from comitia.machines.redis.arguments import INT64_MAX, SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.blocking import BlockingSpec
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.commands.stream_groups import touch_consumer
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.stream_index import HIGHEST, format_id, id_of
-from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
+from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Fields, Stream
+from comitia.machines.redis.version import REDIS_8_LEVEL
 from comitia.machines.reply import NULL_ARRAY, Failure, KeyedReply, Reply
 
 commands = CommandTable()
@@ -37,6 +41,8 @@ _NO_LAST = Failure(
 )
 _NO_NEWEST = Failure(_NO_LAST.text.replace("$", "+"))
 _NO_GROUP = Failure("ERR Missing GROUP option for XREADGROUP")
+_BAD_IDLE_TIME = Failure("ERR min-idle-time is not an integer or out of range")
+_NEGATIVE_IDLE_TIME = Failure("ERR min-idle-time must be a positive integer")
 _KEY_GONE = Failure("UNBLOCKED the stream key no longer exists")
 _GROUP_GONE = Failure("NOGROUP the consumer group this client was blocked on no longer exists")
 
@@ -60,6 +66,8 @@ class ReadOptions(NamedTuple):
     consumer: bytes
     noack: bool
     """Does an entry count as acknowledged as soon as it is delivered?"""
+    claim_ms: int | None
+    """Pending entries that have been idle this long are delivered again, before new ones."""
 
 
 def _milliseconds(data: bytes) -> int:
@@ -69,10 +77,10 @@ def _milliseconds(data: bytes) -> int:
     return ms
 
 
-def _parse_options(args: Args) -> ReadOptions:
-    """Parse the arguments of XREAD or XREADGROUP."""
+def _parse_options(args: Args, level: int = REDIS_8_LEVEL) -> ReadOptions:
+    """Parse the arguments of XREAD or XREADGROUP, as the feature `level` knows them."""
     grouped = len(args[0]) == len("XREADGROUP")
-    most = ms = group = None
+    most = ms = group = claim_ms = None
     consumer, noack = b"", False
     rest = iter(range(1, len(args)))
     for at in rest:
@@ -88,21 +96,24 @@ def _parse_options(args: Args) -> ReadOptions:
             group, consumer = args[next(rest)], args[next(rest)]
         elif option == b"NOACK":
             noack = True
+        elif option == b"CLAIM" and left and grouped and level >= REDIS_8_LEVEL:
+            if (claim_ms := integer(args[next(rest)], _BAD_IDLE_TIME)) < 0:
+                raise CommandError(_NEGATIVE_IDLE_TIME)
         elif option == b"STREAMS" and left:
             if left % 2:
                 raise CommandError(_UNBALANCED)
             if grouped and group is None:
                 raise CommandError(_NO_GROUP)
             keys, after = args[at + 1 : at + 1 + left // 2], args[at + 1 + left // 2 :]
-            return ReadOptions(keys, after, most, ms, group, consumer, noack)
+            return ReadOptions(keys, after, most, ms, group, consumer, noack, claim_ms)
         else:
             break
     raise CommandError(SYNTAX_ERROR)
 
 
-def _keys(args: Args) -> Args:
+def _keys(args: Args, level: int = REDIS_8_LEVEL) -> Args:
     try:
-        return _parse_options(args).keys
+        return _parse_options(args, level).keys
     except CommandError:
         return ()
 
@@ -191,7 +202,7 @@ def _servable(db: Keyspace, args: Args) -> int:
     With an ID other than `>`, XREADGROUP rereads pending entries and never blocks.  The result is
     then `MANY`, the maximum number of clients that are served at once.
     """
-    reading = _parse_options(args)
+    reading = _parse_options(args, db.databases.cluster.level)
     assert reading.group is not None
     served = 0
     for key, id in zip(reading.keys, _after(db, reading), strict=True):
@@ -199,24 +210,64 @@ def _servable(db: Keyspace, args: Args) -> int:
             return MANY
         stream = db.look(key, Stream)
         assert stream is not None
-        new = stream.between(stream.groups[reading.group].last + 1)
+        group = stream.groups[reading.group]
+        ready = chain(stream.between(group.last + 1), _idle(stream, group, reading, db.now_ms))
         if reading.most is None:
-            served += any(True for _ in new)
+            served += any(True for _ in ready)
         else:
-            served += -(-sum(1 for _ in islice(new, MANY * reading.most)) // reading.most)
+            served += -(-sum(1 for _ in islice(ready, MANY * reading.most)) // reading.most)
     return served
 
 
-def _unblock_error(db: Keyspace, args: Args, failure: Failure) -> Failure:
+def _idle(
+    stream: Stream, group: ConsumerGroup, reading: ReadOptions, time_ms: int
+) -> Iterator[tuple[int, int]]:
+    """Yield (time of delivery, ID) of each pending entry that CLAIM may take at `time_ms`."""
+    if reading.claim_ms is not None:
+        for id, (_, delivered_ms, _) in group.pending.between(0):
+            if max(time_ms - delivered_ms, 0) >= reading.claim_ms and id in stream:
+                yield delivered_ms, id
+
+
+def _register_consumer(db: Keyspace, args: Args) -> None:
+    """Record that the consumer of a blocking XREADGROUP is seen, even if it waits in vain."""
+    reading = _parse_options(args)
+    assert reading.group is not None
+    _after(db, reading)  # raises if a group is missing
+    for key in reading.keys:
+        group = db.writable(key, Stream).groups[reading.group]
+        touch_consumer(db, key, group, reading.consumer, receives=False)
+
+
+def _unblock_error_of_redis_7(db: Keyspace, args: Args, failure: Failure) -> Failure:
     """Return the error for a client blocked in XREADGROUP whose stream or group was deleted."""
-    there = all(isinstance(db.value(key), Stream) for key in _parse_options(args).keys)
-    return _GROUP_GONE if there else _KEY_GONE
+    keys = _parse_options(args, REDIS_8_LEVEL - 1).keys
+    return _GROUP_GONE if all(isinstance(db.value(key), Stream) for key in keys) else _KEY_GONE
 
 
-def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions) -> list[Reply]:
+def _claimed(
+    db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions, ids: Sequence[int]
+) -> list[Reply]:
+    """Give the pending entries `ids` to a consumer, and then new ones, for XREADGROUP CLAIM.
+
+    Return each with its idle time and its number of earlier deliveries.
+    """
+    found: list[Reply] = []
+    for id in ids:
+        _, delivered_ms, times = group.delivery_of(id)
+        group.assign(id, (reading.consumer, db.time_ms, times + 1))
+        idle_ms = max(db.time_ms - delivered_ms, 0)
+        found.append([format_id(id), stream.get(id), idle_ms, min(times, INT64_MAX)])
+    rest = reading._replace(most=None if reading.most is None else reading.most - len(ids))
+    return found + [[format_id(id), fields, 0, 0] for id, fields in _new(db, stream, group, rest)]
+
+
+def _new(
+    db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions
+) -> list[tuple[int, Fields]]:
     """Deliver the stream entries that `group` has never received to a consumer, for XREADGROUP `>`.
 
-    Return them formatted for the reply.  Unless NOACK is set, they become pending.
+    Return them.  Unless NOACK is set, they become pending.
     """
     found = [*islice(stream.between(group.last + 1), reading.most)]
     is_exact = db.databases.cluster.level >= 5  # before, trimmed entries were not counted
@@ -229,7 +280,7 @@ def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOption
         group.last = id
         if not reading.noack:
             group.assign(id, (reading.consumer, db.time_ms, 1))
-    return entries(found)
+    return found
 
 
 def _old(
@@ -250,35 +301,52 @@ def _old(
     return found
 
 
+_WAITS = BlockingSpec(
+    ms=lambda args: _parse_options(args).ms,
+    keys=_keys,
+    servable=_servable,
+    contention_group=lambda args: attrgetter("group", "claim_ms")(_parse_options(args)),
+    error_while_blocked=lambda db, args, failure: failure,
+    on_arrival=_register_consumer,
+    depends_on_time=lambda args: _parse_options(args).claim_ms is not None,
+    scripts=False,
+)
+_AS_IN_REDIS_7 = {
+    "find": partial(_keys, level=REDIS_8_LEVEL - 1),
+    "waits": replace(
+        _WAITS,
+        ms=lambda args: _parse_options(args, REDIS_8_LEVEL - 1).ms,
+        error_while_blocked=_unblock_error_of_redis_7,
+    ),
+}
+
+
 @commands.command(
     "XREADGROUP", -7, "write blocking movablekeys", since="5.0.0", group="stream", level=1,
-    find=_keys,
-    waits=BlockingSpec(
-        ms=lambda args: _parse_options(args).ms,
-        keys=_keys,
-        servable=_servable,
-        contention_group=lambda args: _parse_options(args).group,
-        error_while_blocked=_unblock_error,
-        scripts=False,
-    ),
+    find=_keys, waits=_WAITS, changed=REDIS_8_LEVEL, formerly=_AS_IN_REDIS_7,
     summary="Returns entries of streams that nobody else of a group gets, or waits for some",
 )  # fmt: skip
 def xreadgroup(db: Keyspace, args: Args) -> Reply:
-    """XREADGROUP GROUP group consumer [COUNT n] [BLOCK ms] [NOACK] STREAMS key ... id ..."""
-    reading = _parse_options(args)
+    """XREADGROUP GROUP group name [COUNT n] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS key ... id ..."""
+    reading = _parse_options(args, db.databases.cluster.level)
     assert reading.group is not None
     found: list[Reply] = []
     for key, id in zip(reading.keys, _after(db, reading), strict=True):
         there = db.look(key, Stream)
         assert there is not None
-        receives = id == NEW and there.highest > there.groups[reading.group].last
-        if id == NEW and not receives and db.databases.cluster.level < 5:
+        has_new = id == NEW and there.highest > there.groups[reading.group].last
+        if id == NEW and not has_new and db.databases.cluster.level < 5:
             continue
         stream = db.writable(key, Stream)
         group = stream.groups[reading.group]
-        touch_consumer(db, key, group, reading.consumer, receives and not reading.noack)
-        if receives:
-            found.append((key, _new(db, stream, group, reading)))
-        elif id != NEW:
+        idle = sorted(_idle(stream, group, reading, db.time_ms)) if id == NEW else []
+        is_active = bool(idle) or (has_new and not reading.noack)
+        touch_consumer(db, key, group, reading.consumer, is_active)
+        if id != NEW:
             found.append((key, _old(db, stream, group, reading, id)))
+        elif reading.claim_ms is not None and (idle or has_new):
+            ids = [each for _, each in idle[: reading.most]]
+            found.append((key, _claimed(db, stream, group, reading, ids)))
+        elif has_new:
+            found.append((key, entries(_new(db, stream, group, reading))))
     return KeyedReply(found) if found else NULL_ARRAY

@@ -52,7 +52,8 @@ from comitia.machines.redis.scripts.struct_library import (
     unpack,
 )
 from comitia.machines.redis.scripts.tail_calls import without_tail_calls
-from comitia.machines.redis.version import redis_version, version_number
+from comitia.machines.redis.types.doubles import shortest
+from comitia.machines.redis.version import REDIS_8_LEVEL, redis_version, version_number
 from comitia.machines.reply import OK, Failure, Reply, TypedReply
 from comitia.machines.reply_budget import ReplyBudget
 
@@ -362,7 +363,7 @@ class LuaEngine:
                 if type(arg) is not bytes:
                     if not all(type(each) in (bytes, int, float) for each in args):
                         return NO_STRINGS
-                    args = tuple([arg if type(arg) is bytes else _written(arg) for arg in args])
+                    args = self._words(args)
                     break
             count = len(args)
             if not count:
@@ -401,6 +402,11 @@ class LuaEngine:
         if reply is None:
             return False if self._version == 2 else None
         return (b"OK", STATUS) if reply is OK else self._convert_reply(reply)
+
+    def _words(self, args: Sequence[Any]) -> tuple[bytes, ...]:
+        """Format the Lua numbers among a command's arguments, as redis-server does."""
+        written = shortest if self._level >= REDIS_8_LEVEL else _with_17_digits
+        return tuple([arg if type(arg) is bytes else written(arg) for arg in args])
 
     def _has_memory(self, size: float, is_result: bool) -> bool:
         """Return whether Python can copy `size` bytes; if not, the script gets no reply."""
@@ -504,7 +510,7 @@ class LuaEngine:
 
         The command's name must be known, but its arguments may be invalid.
         """
-        words = [arg if type(arg) is bytes else _written(arg) for arg in args]
+        words = self._words(args)
         name, caller = words[0].upper(), self._caller
         if caller is None:
             return True
@@ -611,8 +617,8 @@ def _log(level: float, text: bytes) -> None:
     """
 
 
-def _written(number: float) -> bytes:
-    """Format a Lua number as an argument of `redis.call`, with the same digits as redis-server."""
+def _with_17_digits(number: float) -> bytes:
+    """Format a Lua number as an argument of `redis.call`, as Redis 7.0 does."""
     return (
         b"%d" % number
         if -(10**17) < number < 10**17 and number == int(number)

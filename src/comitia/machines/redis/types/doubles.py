@@ -1,9 +1,10 @@
-"""Parses sorted-set scores and geo coordinates into 64-bit floats, by the same rules as Redis."""
+"""Parses and formats 64-bit floats, such as scores and coordinates, by the same rules as Redis."""
 
 from __future__ import annotations
 
 import re
-from math import isinf, isnan
+from decimal import Decimal
+from math import isfinite, isinf, isnan
 
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.types.decimals import NOT_A_FLOAT
@@ -45,3 +46,17 @@ def lenient_double(data: bytes) -> float:
     """
     text = data.partition(b"\0")[0]
     return _number(text.lstrip(_SPACES)) if text else 0.0
+
+
+def shortest(number: float) -> bytes:
+    """Format `number` with the fewest digits that identify it, in the notation of Redis 8."""
+    if abs(number) <= 1 << 62 and number == int(number):
+        return b"%d" % number
+    if not isfinite(number):
+        return b"%f" % number
+    mantissa, _, exponent = format(Decimal(repr(float(number))), "e").partition("e")
+    mantissa, magnitude = mantissa.rstrip("0").rstrip("."), int(exponent)
+    decimals = len(mantissa.partition(".")[2]) - magnitude  # negative for trailing zeros
+    is_plain = decimals > -8 if decimals <= 0 else decimals < 7 or abs(magnitude) < 4
+    scientific = f"{mantissa}e{exponent}"
+    return (format(Decimal(scientific), "f") if is_plain else scientific).encode()
