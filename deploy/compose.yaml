@@ -12,6 +12,7 @@
 x-node: &node
   image: comitia
   restart: unless-stopped
+  stop_grace_period: 30s  # clients get time to finish; Docker would kill the node after 10 s
   depends_on:
     certificates:
       condition: service_completed_successfully

@@ -64,7 +64,7 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
 
     async def scene() -> None:
         owner = links_in(tmp_path) if kind == "peers" else port()
-        arrivals: asyncio.Queue[tuple[asyncio.Task[None], bool]] = asyncio.Queue()
+        arrivals: asyncio.Queue[tuple[asyncio.Task[None], asyncio.Transport]] = asyncio.Queue()
 
         class Late(InboundConnection if kind == "peers" else ClientConnection):
             def __init__(self, owner) -> None:
@@ -73,7 +73,7 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
 
             def connection_made(self, transport) -> None:
                 super().connection_made(transport)
-                arrivals.put_nowait((self.stopping, transport.is_closing()))
+                arrivals.put_nowait((self.stopping, transport))
 
         listen = bound()
         if kind == "peers":
@@ -83,9 +83,9 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
             owner.connection = lambda: Late(owner)
             await owner.start(listen)
         with socket.create_connection(listen.getsockname()):
-            stopping, closed = await arrivals.get()
-        await stopping
-        assert closed
+            stopping, transport = await arrivals.get()
+            await stopping
+            assert transport.is_closing()
 
     asyncio.run(scene())
 

@@ -98,7 +98,7 @@ def test_a_lost_transaction_fails_every_statement_until_it_is_ended(far, proxy, 
     script = "BEGIN; DELETE FROM t; SAVEPOINT a; INSERT INTO t VALUES (2, 1); RELEASE a"
     far.autocommit = True  # or a script would begin with COMMIT
     for sql in (script, "INSERT INTO t VALUES (3, 1)", "ROLLBACK TO a", "SELECT 1", "COMMIT"):
-        with pytest.raises(sqlite3.OperationalError, match="rolled back") as raised:
+        with pytest.raises(sqlite3.OperationalError, match=r"rolled back.*rollback\(\)") as raised:
             far.executescript(sql)
         assert not isinstance(raised.value, OutcomeUnknown)
     assert (far.in_transaction, ids(far)) == (False, [])

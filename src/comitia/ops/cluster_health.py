@@ -70,6 +70,8 @@ class ClusterHealth:
     """The root of trust of a Byzantine cluster's assessment."""
     remedies: list[Remedy] = field(default_factory=list)
     """The ways back to health, the best first."""
+    unready: dict[str, list[int]] = field(default_factory=dict)
+    """For each service that does not serve fully at some members yet, those members."""
 
     @property
     def failed(self) -> list[int]:
@@ -111,7 +113,8 @@ class ClusterHealth:
             return "UNKNOWN"
         if not self.serves:
             return "NOT SERVING"
-        if self.troubles or self.alarms or self.data.disputes or self.has_slow_primary:
+        is_impaired = self.troubles or self.alarms or self.unready
+        if is_impaired or self.data.disputes or self.has_slow_primary:
             return "DEGRADED"
         if self.tolerates <= 0:
             return "NO SPARE"
@@ -122,7 +125,7 @@ class ClusterHealth:
         """Whether all members serve all services and have no problem, no data differ, and
         `stale_nodes` is empty.
         """
-        serves = self.serves and UNAVAILABLE not in self.alarms
+        serves = self.serves and UNAVAILABLE not in self.alarms and not self.unready
         return serves and not self.troubles and not (self.stale_nodes or self.data.disputes)
 
 
@@ -159,11 +162,17 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         for id, status in found.items()
         if id not in reverted and predecessor_of(reference, status) not in advice.lost
     }
+    well = {id: found[id] for id in members if id in found and id not in troubles}
+    unready: dict[str, list[int]] = {}
+    for id, status in well.items():
+        for name in status.unready:
+            unready.setdefault(name, []).append(id)
     notes = [
         *data.disputes,
         *map(copies.describe, copies.impaired),
         *_alarms(served),
         *(_line(id, why) for id, why in sorted(troubles.items()) if id not in advice.successors),
+        *_unready_notes(well),
         *_no_election(reference, lost_votes),
         *missing_zones(reference),
         *repair_notes(found),
@@ -191,6 +200,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
         served,
         data,
         remedies=remedies + dispute_remedies(found, reference.leader),
+        unready=unready,
     )
 
 
@@ -328,6 +338,14 @@ def _alarms(served: Iterable[ServiceSummary]) -> Iterator[str]:
                 f"{service.name} holds {size >> 20:,} MiB, and the members' memory is safe for "
                 f"{safe >> 20:,} MiB: add memory, or delete data and set {service.name}_quota_bytes"
             )
+
+
+def _unready_notes(found: Mapping[int, NodeStatus]) -> Iterator[str]:
+    """Yield a line for each reason why services of a member do not serve fully yet."""
+    for id, status in found.items():
+        for reason in dict.fromkeys(status.unready.values()):
+            names = ", ".join(name for name, why in status.unready.items() if why == reason)
+            yield f"n{id} is not ready for {names}: {reason}"
 
 
 def _serves(reference: NodeStatus, found: Mapping[int, NodeStatus]) -> bool:

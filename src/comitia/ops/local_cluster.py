@@ -23,7 +23,7 @@ from comitia.system.ports import free_ports
 COMITIA = ("-P", "-m", "comitia")
 """The arguments that make Python run Comitia; -P keeps the current directory off `sys.path`."""
 START_S = 60.0
-STOP_S = 10.0
+STOP_S = 20.0
 PROGRAM_KEYS = ("c2", "c3", "c4", "c5")
 """The keys in the client.toml of a local Byzantine cluster; its gateway has c1."""
 

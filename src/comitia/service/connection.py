@@ -10,6 +10,10 @@ A front end subclasses `ClientConnection` and implements `take`, which receives 
 `busy` while a reply is outstanding, and calls `proceed` once it has written that reply.  If it has
 buffers of its own, it includes their sizes in `unfinished` (partial requests) or `unread` (unsent
 replies).  When such a buffer grows, it notifies the matching memory pool in `port.budget`.
+
+A stopping member *drains* its connections (`Listener.close`): it goes on serving each while that
+`has_open_work`.  A front end adds its transactions to that property, and overrides `drain` if its
+protocol can tell a client to leave.
 """
 
 from __future__ import annotations
@@ -86,6 +90,7 @@ class ClientConnection(asyncio.Protocol):
         "_input_dropped",
         "_input_ended",
         "_inside_take",
+        "_output_ended",
         "_read_paused",
         "_transport",
         "_write_blocked",
@@ -93,6 +98,7 @@ class ClientConnection(asyncio.Protocol):
         "address",
         "busy",
         "closing",
+        "draining",
         "id",
         "intake",
         "last_s",
@@ -111,6 +117,8 @@ class ClientConnection(asyncio.Protocol):
         """The time when the client connected, and when it last sent data."""
         self.closing = False
         """Whether the connection takes no more commands, and closes after its last reply."""
+        self.draining = False
+        """Whether the member is stopping, and waits for the client to finish."""
         self.busy = False
         """Whether a reply is outstanding."""
         self._transport: asyncio.Transport | None = None
@@ -118,6 +126,7 @@ class ClientConnection(asyncio.Protocol):
         self._write_deferred = False  # writing is only blocked until the scheduler allows it again
         self._read_paused = False  # reading from the client is paused
         self._input_ended = False  # the client will send no more, but may still read
+        self._output_ended = False  # the client has got all replies, and the end of the stream
         self._input_dropped = False  # the client sent more after `closing` was set
         self._inside_take = False  # inside `take`: a nested `proceed` must not take the next slice
         self._backlog: list[bytes] = []
@@ -157,6 +166,18 @@ class ClientConnection(asyncio.Protocol):
     def unread(self) -> int:
         """The bytes of buffered output that the client has not read yet."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
+
+    @property
+    def has_open_work(self) -> bool:
+        """Whether closing now would fail something that the client has begun.
+
+        Watches and subscriptions do not count: they never end, and clients renew them elsewhere.
+        """
+        return bool(self.busy or self.unfinished or self.unread)
+
+    def drain(self) -> None:
+        """Begin to drain.  A subclass tells its client to leave, now or after its open work."""
+        self.draining = True
 
     @property
     def stranger(self) -> bool:
@@ -306,14 +327,14 @@ class ClientConnection(asyncio.Protocol):
 
     def write(self, data: bytes) -> None:
         """Send a reply, unless the connection is closed."""
-        if self._transport is not None:
+        if self._transport is not None and not self._output_ended:
             self._transport.write(data)
 
     def push(self, messages: bytes) -> None:
         """Send `messages` that the client did not request, such as notifications.  If the client
         has left too much output unread, abort the connection instead.
         """
-        if self._transport is not None:
+        if self._transport is not None and not self._output_ended:
             if self._transport.get_write_buffer_size() > MAX_UNREAD_BYTES:
                 self._transport.abort()
             else:
@@ -428,6 +449,7 @@ class ClientConnection(asyncio.Protocol):
         self._backlog_bytes = 0
         self._set_reading(paused=False)
         if self._transport.can_write_eof():  # otherwise, with TLS, the client waits a moment
+            self._output_ended = True
             self._transport.write_eof()
         self._linger(time.monotonic() + MAX_LINGER_S)
 

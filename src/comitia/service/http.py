@@ -55,9 +55,11 @@ class HttpRequest:
         self.on_disconnect: Callable[[], None] | None = None
         """Called if the client goes away before it has its response."""
         self.on_shutdown: Callable[[], None] | None = None
-        """Called if the member stops meanwhile.  Handlers are never cancelled, so one that may wait
-        for long sets both callbacks.
+        """Called if the member stops meanwhile, and waits no longer.  Handlers are never cancelled,
+        so one that may wait for long sets both callbacks.
         """
+        self.on_drain: Callable[[], None] | None = None
+        """Called when the member begins to stop; a response that would never end uses this."""
 
     async def chunks(self) -> Chunks:
         """Yield the body, as fast as the handler takes it.  Raises BodyIncomplete."""
@@ -119,7 +121,7 @@ async def gathered(chunks: Chunks) -> bytes | Chunks:
 class HttpResponder:
     """Reads the requests of one connection, and answers them one after another.
 
-    The connection forwards `take`, `resume`, `flush`, `left` and `unfinished` to this object.
+    The connection forwards to this object the calls that `HttpConnection` does.
     """
 
     def __init__(
@@ -150,6 +152,16 @@ class HttpResponder:
         """The bytes of the request that is being received."""
         kept = 0 if self._request is None else self._request.kept_bytes
         return kept + len(self._body) + self._http.buffered_bytes
+
+    @property
+    def has_open_work(self) -> bool:
+        """Whether a request has begun, and lacks its complete response."""
+        return self._http.head is not None
+
+    def drain(self) -> None:
+        """Tell the running handler that the member stops; the next response tells the client."""
+        if self._request is not None and self._request.on_drain is not None:
+            self._request.on_drain()
 
     @cached_property
     def _on_loopback(self) -> bool:
@@ -338,8 +350,8 @@ class HttpResponder:
     def _response_head(self, response: HttpResponse, size: int | None) -> bytes:
         if self._connection.closing or self._receiving_body:  # or the client would lose a request
             self._http.keep_alive = False
-        if self._connection.port.unavailable:  # a load balancer can then pick another member
-            self._http.keep_alive = False
+        if self._connection.draining or self._connection.port.unavailable:
+            self._http.keep_alive = False  # a load balancer can then pick another member
         headers = [("Content-Type", response.content_type), *response.headers]
         return self._http.encode_head(response.status, headers, size)
 
@@ -360,6 +372,14 @@ class HttpConnection(ClientConnection):
 
     def left(self) -> None:
         self.responder.left()
+
+    def drain(self) -> None:
+        super().drain()
+        self.responder.drain()
+
+    @property
+    def has_open_work(self) -> bool:
+        return super().has_open_work or self.responder.has_open_work
 
     @property
     def unfinished(self) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import resource
+import select
 import socket
 import ssl
 from collections.abc import Callable, Mapping
@@ -31,7 +32,12 @@ FEW_FILES = (
 KEEP_ALIVE_S = 300
 """TCP keep-alive probes a client after this much silence, as in redis-server."""
 DRAIN_S = 5.0
-"""How long a clean stop waits for the replies to commands in flight."""
+"""How long a clean stop waits for the clients' open work, and then for the commands in flight."""
+QUIET_S = 0.25
+"""A stopping member closes a connection that was idle for this long.  A client that has just got a
+reply may be sending its next request, and could not know whether that was executed.
+"""
+POLL_S = 0.01
 
 log = Logger("comitia")
 
@@ -67,7 +73,10 @@ class Listener(Reporter, Generic[C]):
         self.port = 0
         self.since_s = time.monotonic()
         self._server: asyncio.Server | TlsListener | None = None
+        self._listen: socket.socket | None = None
         self._cluster: ClusterInfo | None = None
+        self.draining_since_s: float | None = None
+        """When the member began to drain its clients; None until it stops."""
         self._closed = False
         self._last_id = 0
         intake.on_room(lambda: self.budget.scheduler.wake())
@@ -143,7 +152,7 @@ class Listener(Reporter, Generic[C]):
             self.max_clients = capacity
             file_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
             log.warning("few clients", most=capacity, reason=FEW_FILES.format(file_limit))
-        self.port = listen.getsockname()[1]
+        self._listen, self.port = listen, listen.getsockname()[1]
         _keep_alive(listen)
         if self.tls is None:
             # In two steps, so that `close` finds the server even if this call is cancelled.
@@ -178,15 +187,18 @@ class Listener(Reporter, Generic[C]):
         return self.budget.files.request(self, clients)
 
     async def close(self) -> None:
-        """Shut down gracefully: stop accepting clients and commands, answer the commands in flight,
-        and then disconnect all clients.
+        """Shut down gracefully: drain the clients, then take no more commands from those that
+        remain, answer the commands in flight, and disconnect.
 
         Clients must retry any command that is still unanswered then.
         """
         if self._server is None:
             return
+        await self._drain(self._server)
         self._closed = True
-        self._server.close()
+        remaining = [each for each in self.connections.values() if not each.closing]
+        if unfinished := sum(each.has_open_work for each in remaining):
+            log.warning("clients have not finished", port=self.port, clients=unfinished)
         for connection in list(self.connections.values()):
             connection.finish()
         await self._wait_for_connections(lambda each: not each.busy, DRAIN_S)
@@ -195,13 +207,45 @@ class Listener(Reporter, Generic[C]):
             connection.abort()
         await self._server.wait_closed()
 
+    @property
+    def expects_connections(self) -> bool:
+        """Whether a draining listener must still accept, because open work may continue on a new
+        connection.
+        """
+        return False
+
+    async def _drain(self, server: asyncio.Server | TlsListener) -> None:
+        """Stop accepting clients, and serve each until it has finished, for at most `DRAIN_S`."""
+        since_s = self.draining_since_s = time.monotonic()
+        for connection in list(self.connections.values()):
+            connection.drain()
+        worked_s: dict[int, float] = {}  # when each connection last had open work
+
+        async def close_idle_while(condition: Callable[[], bool]) -> None:
+            while condition() and time.monotonic() < since_s + DRAIN_S:
+                await asyncio.sleep(POLL_S)
+                now_s = time.monotonic()
+                for id, each in list(self.connections.items()):
+                    if each.has_open_work:
+                        worked_s[id] = now_s
+                    idle_s = now_s - max(each.last_s, worked_s.get(id, since_s))
+                    if idle_s > QUIET_S and not each.closing:
+                        each.finish()
+
+        await close_idle_while(lambda: self.expects_connections or _has_queued(self._listen))
+        server.close()
+        await asyncio.sleep(0)  # a connection that the loop has just accepted registers now
+        await close_idle_while(
+            lambda: any(each.unread or not each.closing for each in self.connections.values())
+        )
+
     async def _wait_for_connections(self, condition: Callable[[C], bool], timeout_s: float) -> None:
         """Wait until the predicate `condition` is true for every open connection, but at most
         `timeout_s` seconds.
         """
         deadline_s = time.monotonic() + timeout_s
         while time.monotonic() < deadline_s and not all(map(condition, self.connections.values())):
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(POLL_S)
 
     def set_unavailable(self, reason: str | None) -> None:
         """Give clients their protocol's temporary error, until the `reason` is None.
@@ -244,6 +288,8 @@ class Listener(Reporter, Generic[C]):
             self.failures += 1
             transport.write(self.unavailable_reply(self.unavailable))
             connection.finish_after_input()
+        elif self.draining_since_s is not None:
+            connection.drain()
 
     def _makes_room(self) -> bool:
         """Return whether another client can be accepted.
@@ -280,6 +326,15 @@ class Listener(Reporter, Generic[C]):
         input now.
         """
         self.budget.scheduler.enqueue(connection)
+
+
+def _has_queued(listen: object) -> bool:
+    """Return whether clients wait in the accept queue of `listen`; closing would reset them."""
+    if not isinstance(listen, socket.socket) or listen.fileno() < 0:  # as in the simulator
+        return False
+    poll = select.poll()
+    poll.register(listen, select.POLLIN)
+    return any(events & select.POLLIN for _, events in poll.poll(0))
 
 
 def _keep_alive(listen: socket.socket) -> None:

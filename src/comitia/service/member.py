@@ -188,12 +188,13 @@ class ClusterMember(Member):
 
     async def close(self, drain: Callable[[], Awaitable[None]] | None = None) -> None:
         """Shut this member down cleanly.  First hand over the leadership if it leads, then await
-        the callback `drain`, which disconnects the clients, and finally stop the node.
+        the callback `drain`, which lets the clients finish, and finally stop the node.
         """
         try:
             await self.host.handover.leave()
             if drain is not None:
                 await drain()
+                await self.host.handover.leave()  # it may have become the leader meanwhile
         finally:
             for task in self._renewals:
                 task.cancel()

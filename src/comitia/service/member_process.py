@@ -118,7 +118,10 @@ class ServerMember:
 
 
 def stop_signal_event() -> asyncio.Event:
-    """Return an event that SIGTERM, SIGINT or SIGHUP sets."""
+    """Return an event that SIGTERM, SIGINT or SIGHUP sets.
+
+    A second signal does not shorten the stop, because one Ctrl-C of `comitia up` sends two.
+    """
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

@@ -189,7 +189,7 @@ class Server:
             await asyncio.sleep(RETRY_S)  # a node that is not yet a member refuses clients at once
 
     async def close(self) -> None:
-        """Stop all background work, and disconnect every client."""
+        """Stop all background work, and drain the clients of every listener."""
         self.application.reporters, self.application.budget_usage = {}, dict
         self.application.stop_timers()
         await asyncio.gather(*(each.close() for each in self.listeners.values()))  # opened or not

@@ -109,6 +109,10 @@ class Reporter:
         """Return why the service's clients should go to another member, or None."""
         return self.unavailable
 
+    def unchecked(self) -> str | None:
+        """Return why `unready` may not know of a reason yet, as just after a start; or None."""
+        return None
+
     def summary(self) -> Summary:
         """Return the service's current statistics and alarms, which anybody may read."""
         return Summary()

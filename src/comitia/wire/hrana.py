@@ -78,6 +78,10 @@ class StmtResult(_Tagged):
     """The rows that this request has changed, including those changed by triggers."""
 
 
+HOW_TO_GO_ON: Final = "to go on, call rollback() or execute ROLLBACK"
+"""Ends the error of each statement in a transaction that is lost."""
+
+
 class Error(_Record):
     """The failure of a request, with the name and number of SQLite's extended result code."""
 

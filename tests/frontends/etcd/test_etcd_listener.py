@@ -438,7 +438,10 @@ def test_a_member_that_stops_ends_its_streams_and_keeps_its_keys(stage, client):
     assert stage.client().get(b"a") == [b"1"]
 
 
-def test_a_member_that_stops_lets_a_write_that_has_half_arrived_be_repeated(stage, client):
+def test_a_member_that_stops_lets_a_write_that_has_half_arrived_be_repeated(
+    stage, client, monkeypatch
+):
+    monkeypatch.setattr("comitia.service.listener.DRAIN_S", 0.05)
     unfinished = client.open("Put").raw((100).to_bytes(5) + bytes(50))
     client.call("Status")
     stage.stop(1)

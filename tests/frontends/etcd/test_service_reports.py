@@ -170,6 +170,21 @@ def test_a_rolling_restart_passes_an_unavailable_service_only_if_it_is_named(sta
     assert result.exit_code == 0 and "a library is missing" in result.output
 
 
+@pytest.mark.parametrize("question", ["unready", "unchecked"])
+def test_a_rolling_restart_waits_for_a_service_that_is_not_ready(stage, monkeypatch, question):
+    monkeypatch.setattr(stage.door(), question, lambda: "it is warming up")
+    result = status(stage, "--ignore-alarms")
+    assert result.exit_code == 1 and "DEGRADED" in result.output
+    assert "! n1 is not ready for etcd: it is warming up" in result.output
+    assert status(stage, "--ignore-alarms", "--ignore-service", "etcd").exit_code == 0
+
+
+def test_a_rolling_restart_waits_for_a_member_whose_ports_are_closed(stage):
+    stage.run(stage.members[1].server.close())
+    result = status(stage, "--ignore-alarms")
+    assert result.exit_code == 1 and "its ports are closed" in result.output
+
+
 def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
     tmp_path, monkeypatch
 ):

@@ -267,8 +267,9 @@ def test_what_was_sent_before_is_answered_and_what_was_sent_behind_waits(
 
 @pytest.mark.parametrize("way", ["closed", "half closed", "killed", "sent away"])
 def test_who_has_gone_takes_nothing_along(
-    stage: Stage, connect: Callable[[], Peer], way: str
+    stage: Stage, connect: Callable[[], Peer], way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("comitia.service.listener.DRAIN_S", 0.05)
     one, other = connect(), connect()
     number = int(one.call(b"CLIENT ID\r\n")[1:])
     one.socket.sendall(b"BLPOP k 0\r\nSET behind 1\r\n")

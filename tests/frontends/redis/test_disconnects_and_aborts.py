@@ -150,7 +150,7 @@ def test_a_node_that_is_no_member_yet_does_not_ask_without_a_pause(
 
 
 @pytest.mark.slow
-def test_a_clean_stop_answers_what_is_under_way_and_takes_no_more(
+def test_a_clean_stop_answers_all_that_its_clients_have_sent(
     stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("comitia.service.connection.MAX_PIPELINED", 1)  # further writes wait
@@ -161,23 +161,24 @@ def test_a_clean_stop_answers_what_is_under_way_and_takes_no_more(
         client.sendall(INCR)
     proposed(stage)
     wait(lambda: stage.host.service.intake.commands >= len(clients), "all commands to be read")
-    clients[0].sendall(INCR * 9)  # waits for its turn, and is not taken any more
+    clients[0].sendall(INCR * 9)  # the rest of a pipeline waits for its turn
     closing = threading.Thread(target=stage.run, args=(stage.front.close(),))
     closing.start()
     assert said(idle) == b""
-    clients[1].sendall(INCR)
     let_go(stage)
-    assert sorted(map(said, clients)) == sorted(b":%d\r\n" % (n + 1) for n in range(20))
+    replies = b"".join(map(said, clients)).split()
+    assert sorted(replies) == sorted(b":%d" % (n + 1) for n in range(29))
     for client in clients:
         client.close()
     closing.join()
-    assert stage.host.service.sessions.machine.read([[b"GET", b"n"]]) == [b"20"]
+    assert stage.host.service.sessions.machine.read([[b"GET", b"n"]]) == [b"29"]
 
 
 @pytest.mark.slow
-def test_a_stop_does_not_wait_for_a_client_that_does_not_read(
-    stage: Stage, connect: Callable[[], Peer]
+def test_a_stop_ends_although_a_client_does_not_read(
+    stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("comitia.service.listener.DRAIN_S", 0.5)
     client = connect()
     client.call(bulk_command([b"SET", b"big", bytes(4 << 20)]))
     client.socket.sendall(b"GET big\r\n" * 5)

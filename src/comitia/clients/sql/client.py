@@ -324,6 +324,8 @@ class SqlClient:
 
         `unknown` says whether the request may have made a change permanent.
         """
+        if self._open:
+            reason = f"{reason}; {hrana.HOW_TO_GO_ON}"
         if unknown:
             error = Error(f"the write may or may not have happened: {reason}", OUTCOME_UNKNOWN)
         elif self._open:

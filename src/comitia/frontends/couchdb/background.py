@@ -28,6 +28,9 @@ class CouchBackground(Listener[C]):
         reason = super().unready() or self.backend.unready()
         return reason or self._lacks_javascript() or self.rebuilds.unready()
 
+    def unchecked(self) -> str | None:
+        return None if self.rebuilds.is_settled else "this member is checking its indexes"
+
     def _lacks_javascript(self) -> str | None:
         """Return the alarm about JavaScript, unless no other member would serve clients better."""
         if (alarm := self.machine.alarms.get(NO_JAVASCRIPT)) is None:

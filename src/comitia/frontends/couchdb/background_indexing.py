@@ -29,6 +29,8 @@ class BackgroundIndexing:
         machine.on_index_work = lambda is_urgent: self._schedule(0 if is_urgent else DELAY_S)
         if machine.databases:
             self._schedule(DELAY_S)
+        else:
+            rebuilds.note_no_databases()
 
     def _schedule(self, delay_s: float) -> None:
         """Take a step within `delay_s`, or else when the running one has ended."""

@@ -127,6 +127,7 @@ class Feed:
             call.request.on_disconnect = watcher.end
             if self._waits:
                 call.request.on_shutdown = watcher.end
+                call.request.on_drain = watcher.woken.set
             if not call.connection.connected:
                 watcher.end()
             self._restart_timer()
@@ -134,6 +135,8 @@ class Feed:
             yield b""
             yield self._format.start + first
             while not self._is_complete:
+                if self._pending == 0 and call.connection.draining:
+                    break  # the client continues from `last_seq` at another member
                 if self._pending == 0 and not await self._wait(watcher):
                     if not self._heartbeat:
                         break

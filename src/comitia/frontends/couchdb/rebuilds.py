@@ -35,6 +35,7 @@ class Rebuilds:
         self._channel = backend.channel(QUERY_TAG, ANSWER_TAG)
         self._channel.answer = self._answer
         self._engine: int | None = None
+        self._empty_engine: int | None = None  # one that began without databases
         self._rebuilding: list[str] = []
         self._unfinished: list[str] | None = None
         self._has_better_peer: bool | None = None  # None until the peers have answered
@@ -47,6 +48,17 @@ class Rebuilds:
         if not self._is_asking:
             self._ask()
         self._changed.set()
+
+    def note_no_databases(self) -> None:
+        """Record that the present engine begins with nothing to rebuild."""
+        self._empty_engine = self._machine.loaded_snapshots
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether `unready` reflects the present engine's indexes and the peers' answers."""
+        if self._is_current:
+            return not self._rebuilding or self._has_better_peer is not None
+        return not self._machine.databases or self._empty_engine == self._machine.loaded_snapshots
 
     def unready(self) -> str | None:
         """Return why clients should use another member, or None."""

@@ -253,6 +253,11 @@ class RpcCall:
             self.client.blocked.pop(self, None)
             on_end()
 
+    @property
+    def is_endless(self) -> bool:
+        """Whether only the client ends this call, which it can continue at another member."""
+        return self.method.many_responses and self.method.name != "Snapshot"
+
     def keep_open(self, on_end: Callable[[], object]) -> None:
         """Register the call as long-lived, like a watch; `on_end` runs when it ends."""
         self.on_end = on_end

@@ -76,6 +76,10 @@ class Transport(Protocol):
         A stream is stalled while its own HTTP/2 flow control keeps it from sending.
         """
 
+    @property
+    def has_open_work(self) -> bool:
+        """Whether a call that is not endless has begun, and lacks its complete response."""
+
     def feed(self, data: bytes) -> bool:
         """Handle input from the client; return whether there may be output to `flush`."""
 
@@ -84,6 +88,9 @@ class Transport(Protocol):
 
     def check(self, now_s: float) -> float:
         """End the calls that have timed out; return the time of the next check."""
+
+    def drain(self) -> None:
+        """Tell the client to begin its further calls at another member."""
 
     def leave(self) -> None:
         """Stop accepting new calls, because the connection is about to close."""
@@ -260,6 +267,8 @@ class EtcdConnection(ClientConnection):
                 self.close()
                 return
             self._http = self._transport_for(self, data)
+            if self.draining:
+                self.drain()
         unwritten = self._http.feed(data)
         if self._batches:
             self.submit_batches()
@@ -410,6 +419,19 @@ class EtcdConnection(ClientConnection):
         """Close at once, and log why."""
         log.warning("client disconnected", client=self.address, reason=reason)
         self.abort()
+
+    @property
+    def has_open_work(self) -> bool:
+        has_calls = self._http is not None and self._http.has_open_work
+        return has_calls or self.pending > 0 or super().has_open_work
+
+    def drain(self) -> None:
+        super().drain()
+        if self._http is not None:
+            self._http.drain()
+        for call in [call for call in self.long_calls if call.is_endless and not call.pending]:
+            call.end(errors.STOPPED)
+        self.flush()
 
     def left(self) -> None:
         """Handle the closing of the connection: end the calls that would not finish soon.

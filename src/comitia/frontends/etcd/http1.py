@@ -32,6 +32,11 @@ class Http1Transport(HttpExchange):
     def unfinished(self) -> int:
         return self.http.buffered_bytes
 
+    @property
+    def has_open_work(self) -> bool:
+        is_open = self.http.head is not None and self.http.response_phase is not Phase.DONE
+        return is_open and not (self.call is not None and self.call.is_endless)
+
     def feed(self, data: bytes) -> bool:
         client = self.client
         if self.http.request_phase is Phase.DONE:
@@ -81,6 +86,7 @@ class Http1Transport(HttpExchange):
 
     def head(self, code: int, kind: str, size: int | None = None) -> None:
         if self.http.response_phase is Phase.HEAD:
+            self.http.keep_alive &= not self.client.draining
             self._write(self.http.encode_head(code, [("Content-Type", kind)], size))
 
     def body(self, data: bytes, last: bool = False) -> None:
@@ -113,6 +119,9 @@ class Http1Transport(HttpExchange):
 
     def check(self, now_s: float) -> float:
         return inf if self.call is None else self.call.check(now_s)
+
+    def drain(self) -> None:
+        """Do nothing yet: the next response says that the connection closes."""
 
     def leave(self) -> None:
         """Do nothing when told to stop accepting requests.

@@ -54,6 +54,11 @@ def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
     return _WRITES.get(headers.get(b":path", b"")), within_s
 
 
+def _call_of(stream: Http2Stream) -> RpcCall | None:
+    call = stream.call if isinstance(stream, HttpStream) else stream
+    return call if isinstance(call, RpcCall) else None
+
+
 class Http2Transport:
     """The `Transport` of a connection that speaks HTTP/2."""
 
@@ -91,6 +96,11 @@ class Http2Transport:
     @property
     def backlog(self) -> int:
         return self.session.queued - self.session.stalled
+
+    @property
+    def has_open_work(self) -> bool:
+        calls = map(_call_of, self.session.streams.values())
+        return any(call is None or not call.is_endless for call in calls)
 
     def _accept(self, headers: dict[bytes, bytes]) -> Http2Stream:
         kind = headers.get(b"content-type", b"")
@@ -211,11 +221,13 @@ class Http2Transport:
         streams: list[Any] = list(self.session.streams.values())
         return min([stream.check(now_s) for stream in streams], default=inf)
 
+    def drain(self) -> None:
+        self.session.send_goaway()
+
     def leave(self) -> None:
         self.session.send_goaway()
-        for stream in list(self.session.streams.values()):
-            call = stream.call if isinstance(stream, HttpStream) else stream
-            if isinstance(call, RpcCall) and not call.has_request:  # the rest will not be read
+        for call in list(map(_call_of, self.session.streams.values())):
+            if call is not None and not call.has_request:  # the rest will not be read
                 call.end(NOT_SENT)
 
     def close(self) -> None:

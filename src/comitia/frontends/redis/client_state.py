@@ -87,6 +87,6 @@ class ClientState(ClientConnection):
         return self.server.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
 
     def released(self) -> None:
-        """Resume the command that CLIENT PAUSE has delayed, because the pause is over."""
+        """Resume the command that CLIENT PAUSE or a drain has delayed."""
         self.busy = False
         self.proceed()

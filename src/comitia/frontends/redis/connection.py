@@ -14,6 +14,9 @@ other batches command by command: local commands, transactions and errors.
 
 After a command has timed out or was refused, the client's later commands are refused too: see
 `pipeline_abort.py`.  Whichever side ends the connection, the batch in flight is answered first.
+
+Redis' protocol cannot tell a client to leave, so a stopping member disconnects it right after the
+replies to a whole pipeline or transaction.  Libraries repeat a pipeline that they see cut off.
 """
 
 from __future__ import annotations
@@ -50,7 +53,10 @@ ENCODED_COPIES = 3
 """Encoding a reply may need this multiple of its size."""
 WRITE_BYTES = 1 << 20
 """The bytes of replies handed to the transport at a time."""
+PIPELINE_GAP_S = 0.02
+"""A stopping member takes a silence of this length for the end of a client's pipeline."""
 
+_ENDS_TRANSACTION = (b"EXEC", b"DISCARD", b"UNWATCH", b"RESET")
 _name, _NESTED = itemgetter(0), (list, tuple, dict, TypedReply)
 
 
@@ -131,14 +137,39 @@ class RedisConnection(ClientState):
     def resume(self) -> bool:
         if self._dismissal is not None and self._refusing is None:
             self._refuse((), self._dismissal)
-        if self._commands:
+        if self._commands and self.draining and self._may_end_pipeline:
+            self.busy = True  # after the replies, new input could be another pipeline
+            asyncio.get_running_loop().call_later(PIPELINE_GAP_S, self.released)
+        elif self._commands:
             self._submit_batch()
         elif self._requests.error is not None:
             self.closing = True
             self._write([Failure(f"ERR {self._requests.error}")])
+        elif self.draining and self._is_silent and not self.has_open_work:
+            self.finish_after_input()
         else:
             return False
         return True
+
+    @property
+    def has_open_work(self) -> bool:
+        begun = self._commands or self._requests.pending or self._in_transaction
+        return bool(begun) or super().has_open_work
+
+    @property
+    def _in_transaction(self) -> bool:
+        return self.transaction.open or self.transaction.watching
+
+    @property
+    def _is_silent(self) -> bool:
+        return time.monotonic() >= self.last_s + PIPELINE_GAP_S
+
+    @property
+    def _may_end_pipeline(self) -> bool:
+        """Whether only a silence can show that `_commands` are the last of the client's work."""
+        if self._is_silent or self._backlog or self._requests.pending:
+            return False
+        return not self._in_transaction or self._commands[-1][0].upper() in _ENDS_TRANSACTION
 
     @property
     def lacks(self) -> bool:
@@ -168,7 +199,8 @@ class RedisConnection(ClientState):
 
     def take(self, data: bytes) -> None:
         server = self.server
-        ordinary = not server.pause.on and (self._packed or self._is_ordinary())
+        delayed = server.pause.on or self.draining
+        ordinary = not delayed and (self._packed or self._is_ordinary())
         if self._packs and ordinary and not self.database:
             packed = native.parse(data, self.plain)
             if packed is not None:
@@ -297,6 +329,7 @@ class RedisConnection(ClientState):
             or self._backlog_bytes
             or self._input_ended
             or self.closing
+            or self.draining
             or self._dismissal
         ):
             self.proceed()

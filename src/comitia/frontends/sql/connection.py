@@ -15,11 +15,16 @@ class Session(Protocol):
     @property
     def unfinished(self) -> int: ...
 
+    @property
+    def has_open_work(self) -> bool: ...
+
     def take(self, data: bytes) -> None: ...
 
     def resume(self) -> bool: ...
 
     def flush(self) -> None: ...
+
+    def drain(self) -> None: ...
 
     def left(self) -> None: ...
 
@@ -47,7 +52,10 @@ class SqlConnection(ClientConnection):
     def take(self, data: bytes) -> None:
         if self._session is None:
             self._session = self._open_session(self, data)
-        self._session.take(data)
+            if self.draining:
+                self._session.drain()
+        if not self.closing:
+            self._session.take(data)
 
     def resume(self) -> bool:
         return self._session is not None and self._session.resume()
@@ -59,6 +67,15 @@ class SqlConnection(ClientConnection):
     def flush(self) -> None:
         if self._session is not None:
             self._session.flush()
+
+    @property
+    def has_open_work(self) -> bool:
+        return super().has_open_work or (self._session is not None and self._session.has_open_work)
+
+    def drain(self) -> None:
+        super().drain()
+        if self._session is not None:
+            self._session.drain()
 
     def left(self) -> None:
         if self._session is not None:

@@ -13,7 +13,7 @@ from comitia.engine.sql.errors import failure
 from comitia.frontends.sql.stream import Stream
 from comitia.service.connection import BACKLOG, BUDGETED_BYTES
 from comitia.wire import hrana
-from comitia.wire.hrana import MAX_FRAME, PROTOCOL_ERROR, HranaError, Response
+from comitia.wire.hrana import MAX_FRAME, PROTOCOL_ERROR, UNAVAILABLE, HranaError, Response
 
 if TYPE_CHECKING:
     from comitia.frontends.sql.connection import SqlConnection
@@ -43,6 +43,11 @@ class DriverSession:
     def unfinished(self) -> int:
         """The bytes of requests that have not begun."""
         return len(self._input) + self._waiting_bytes
+
+    @property
+    def has_open_work(self) -> bool:
+        """Whether a request runs, or the stream has something that no other member could have."""
+        return self._running is not None or (self._stream is not None and self._stream.is_bound)
 
     def take(self, data: bytes) -> None:
         """Handle the complete frames that have arrived."""
@@ -138,6 +143,8 @@ class DriverSession:
             return
         self._running = None
         self._respond(response)
+        if self._connection.draining:
+            self.drain()
         if done is not None and (self._waiting or self._connection.busy):
             self._connection.busy = False
             self._connection.proceed()
@@ -155,8 +162,19 @@ class DriverSession:
     def flush(self) -> None:
         """Do nothing: responses are written at once."""
 
+    def drain(self) -> None:
+        """Send the client to another member, unless it has open work.
+
+        The refusal answers its next request in advance.  So even a write that is on its way is
+        known not to have been executed, and the driver repeats it.
+        """
+        if not (self.has_open_work or self._connection.closing):
+            refusal = failure(UNAVAILABLE, "the member is stopping").error
+            self._connection.write(hrana.frame(Response(error=refusal)))
+            self._connection.finish_after_input()
+
     def left(self) -> None:
-        """Stop, because the client has gone or the member is stopping.
+        """Stop, because the client has gone or the member waits no longer.
 
         A write that has reached the log still gets its response, if the client is there to read it.
         """

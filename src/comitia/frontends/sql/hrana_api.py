@@ -3,6 +3,8 @@
 A stream outlasts the HTTP request that opened it.  Each response carries a new *baton*, with which
 the next request continues the stream.  The stream lives at one member, so the response also names
 that member in `base_url`; any other member refuses the baton.
+
+A stopping member gives a baton only to a stream that could not continue at another member.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from comitia.engine.sql.errors import failure
 from comitia.frontends.sql.http_errors import refusal
 from comitia.service.http import Chunks, HttpRequest, HttpResponse, gathered
 from comitia.system import random
@@ -33,7 +36,7 @@ _LIBSQL_DEFAULTS: Final = hrana.Execute(hrana.Stmt("PRAGMA foreign_keys = ON"))
 """Unlike SQLite, libSQL enforces foreign keys by default, and ORMs rely on its cascades."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _OpenStream:
     stream: Stream
     user: str
@@ -49,7 +52,13 @@ class HranaApi:
 
     def __init__(self, listener: StreamSource) -> None:
         self._listener = listener
-        self._streams: dict[str, _OpenStream] = {}
+        self._streams: dict[str, _OpenStream] = {}  # those that wait for a request, by baton
+        self._lasting: set[_OpenStream] = set()  # those that may outlast their request
+
+    @property
+    def has_open_work(self) -> bool:
+        """Whether a stream that spans requests is executing one, or is bound to this member."""
+        return any(each.lock.locked() or each.stream.is_bound for each in self._lasting)
 
     def close(self) -> None:
         """Close all streams that wait for a request."""
@@ -57,15 +66,24 @@ class HranaApi:
             self._close(opened)
 
     async def serve(
-        self, request: HttpRequest, user: str, database: str, endpoint: str
+        self, request: HttpRequest, user: str, database: str, endpoint: str, is_late: bool = False
     ) -> HttpResponse:
-        """Answer a POST to `endpoint`, the last part of its path.  Raises HranaError."""
+        """Answer a POST to `endpoint`, the last part of its path.  Raises HranaError.
+
+        A client that `is_late` has connected during a drain, and gets no new lasting stream.
+        """
         only = {"pipeline": "", "cursor": "batch"}.get(endpoint, endpoint)
         try:
             baton, requests = hrana_json.decode_body(request.body, only)
         except ValueError as error:
             return refusal(400, f"no request of Hrana: {error}")
+        closes = any(isinstance(each, hrana.Close) for _, each in requests)
+        lasts = endpoint in ("pipeline", "cursor") and not closes
+        if baton is None and lasts and is_late:
+            raise failure(hrana.UNAVAILABLE, "the member is stopping")
         opened = await self._open(user, database) if baton is None else self._claim(baton, user)
+        if lasts:
+            self._lasting.add(opened)
         if endpoint == "pipeline":
             chunks = self._pipeline(opened, request, requests)
         elif endpoint == "cursor":
@@ -99,6 +117,8 @@ class HranaApi:
                 yield b"," if index else b""
                 for piece in hrana_json.response_pieces(kind, outcome):
                     yield piece
+            if self._listener.draining_since_s is not None and not opened.stream.is_bound:
+                self._close(opened)
             continuation = self._continuation(opened, http)
         yield b"]," + hrana_json.encode(continuation)[1:]
 
@@ -128,11 +148,11 @@ class HranaApi:
         in_transaction = not opened.stream.autocommit
         try:
             return await opened.stream.handle(request)
-        except HranaError as failure:
-            lost = failure.error.code in (hrana.UNAVAILABLE, hrana.OUTCOME_UNKNOWN)
+        except HranaError as failed:
+            lost = failed.error.code in (hrana.UNAVAILABLE, hrana.OUTCOME_UNKNOWN)
             if lost and in_transaction:  # the client's next statement must not commit on its own
                 self._close(opened)
-            return failure.error
+            return failed.error
 
     # -- streams and batons --
 
@@ -193,6 +213,7 @@ class HranaApi:
     def _close(self, opened: _OpenStream) -> None:
         opened.closed = True
         opened.stream.close()
+        self._lasting.discard(opened)
         self._streams.pop(opened.baton or "", None)
         if opened.expiry is not None:
             opened.expiry.cancel()

@@ -72,7 +72,8 @@ class HttpSession(HttpResponder):
             user = self._authenticate(request)
             if api == "db":
                 return await rqlite_api.serve(self._listener, request, user, database, endpoint)
-            return await self._hrana.serve(request, user, database, endpoint)
+            is_late = self._listener.came_late(self._client)
+            return await self._hrana.serve(request, user, database, endpoint, is_late)
         except HranaError as failure:
             return error_response(failure.error)
 

@@ -35,7 +35,7 @@ class SqlListener(SqlBackground[SqlConnection]):
     def __init__(self, backend: MachineBackend, machine: Sql) -> None:
         super().__init__(backend, machine)
         self.http_state: Any = None
-        """What the HTTP handlers share between connections; it has a method `close`."""
+        """What the HTTP handlers share between connections; it is a `HranaApi`."""
         self._streams: dict[Stream, tuple[str, Options]] = {}  # each with its user
         backend.guard.follow_users(self._review_users)
 
@@ -65,6 +65,20 @@ class SqlListener(SqlBackground[SqlConnection]):
     def welcome(self, connection: SqlConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)
         self.note_stranger(connection.id, self.backend.guard.protected)
+
+    @property
+    def expects_connections(self) -> bool:
+        """A transaction over HTTP may use a new connection for each statement.  Any client that was
+        connected before the drain may still begin one.
+        """
+        if self.http_state is None:
+            return False
+        early = (each for each in self.connections.values() if not self.came_late(each))
+        return self.http_state.has_open_work or any(not each.closing for each in early)
+
+    def came_late(self, connection: SqlConnection) -> bool:
+        """Return whether the client has connected after this member began to stop."""
+        return self.draining_since_s is not None and connection.since_s > self.draining_since_s
 
     def set_unavailable(self, reason: str | None) -> None:
         super().set_unavailable(reason)

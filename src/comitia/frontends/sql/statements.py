@@ -27,7 +27,7 @@ from comitia.frontends.sql.peer_channel import own_free_space, sqlite_version
 from comitia.frontends.sql.removal import remove_database
 from comitia.frontends.sql.settings import MAX_SECONDS, StreamSettings, number_in, single_value
 from comitia.frontends.sql.transaction import Transaction
-from comitia.wire.hrana import UNAVAILABLE, HranaError, StmtResult
+from comitia.wire.hrana import HOW_TO_GO_ON, UNAVAILABLE, HranaError, StmtResult
 from comitia.wire.pragmas import Pragma
 from comitia.wire.sql_text import keyword, quote
 
@@ -305,7 +305,8 @@ class StatementRunner:
         if self._lost_temporary:
             raise failure(UNAVAILABLE, "a commit has failed, and the temporary tables are lost")
         if transaction is not None and transaction.aborted is not None:
-            raise HranaError(transaction.aborted.error)
+            error = transaction.aborted.error
+            raise HranaError(replace(error, message=f"{error.message}; {HOW_TO_GO_ON}"))
         return transaction
 
     async def begin(self, mode: str) -> None:

@@ -39,12 +39,17 @@ class Stream:
         self._import: FileImport | None = None
         self._stored: dict[int, str] = {}
         self._stored_bytes = 0
-        self._prepared = False
+        self._prepared = self._has_temporaries = False
 
     @property
     def autocommit(self) -> bool:
         """Whether no transaction is open."""
         return self._runner.transaction is None
+
+    @property
+    def is_bound(self) -> bool:
+        """Whether a transaction or temporary tables bind the client to this member."""
+        return not self.autocommit or self._has_temporaries
 
     @property
     def counters(self) -> messages.Counters:
@@ -124,7 +129,7 @@ class Stream:
                 return await execute_batch(runner, steps, self._classify)
             case hrana.Script(sql, sql_id):
                 for index, each in enumerate(sql_text.statements(self._text(sql, sql_id)), 1):
-                    await runner.execute(classify(each), want_rows=False)
+                    await runner.execute(self._classified(each), want_rows=False)
                     if index % _STATEMENTS_PER_TURN == 0:  # some statements never wait
                         await asyncio.sleep(0)
             case hrana.Describe(sql, sql_id):
@@ -191,7 +196,13 @@ class Stream:
     # -- stored texts --
 
     def _classify(self, stmt: hrana.Stmt) -> Classification:
-        return classify(self._text(stmt.sql, stmt.sql_id))
+        return self._classified(self._text(stmt.sql, stmt.sql_id))
+
+    def _classified(self, sql: str) -> Classification:
+        """Classify a statement that is about to be executed."""
+        text = classify(sql)
+        self._has_temporaries |= text.temporary
+        return text
 
     def _text(self, sql: str | None, sql_id: int | None) -> str:
         if sql is not None and sql_id is None:

@@ -14,6 +14,7 @@ class StreamSource(Protocol):
     """Opens streams at one member, and knows how clients reach that member."""
 
     tls: ssl.SSLContext | None
+    draining_since_s: float | None
 
     @property
     def cluster(self) -> ClusterInfo: ...

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from comitia.system.operator_statistics import UNAVAILABLE, Summary
+from comitia.system.operator_statistics import OUTDATED, UNAVAILABLE, Summary
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
 
 UNSAVABLE = "UNSAVABLE"
 """The alarm for a state of which no snapshot can be taken."""
+PORTS_CLOSED = "it is starting or stopping, and its ports are closed"
 
 
 def summaries(host: Host) -> dict[str, Summary]:
@@ -37,7 +39,7 @@ def serves_nothing(host: Host) -> list[str]:
     """
     reporters = host.application.reporters
     if host.options.client_addresses and not reporters:
-        return [f"n{host.id} has not opened its ports yet"]
+        return [f"n{host.id}: {PORTS_CLOSED}"]
     reasons = {
         name: reporters[name].unavailable
         for name in host.options.client_addresses
@@ -50,6 +52,20 @@ def unready_services(host: Host) -> dict[str, str | None]:
     """Return, for each service with a port, its own reason to send clients elsewhere, or None."""
     reporters = host.application.reporters
     return {
-        name: reporters[name].unready() if name in reporters else None
+        name: (each.unready() or each.unchecked()) if (each := reporters.get(name)) else None
         for name in host.options.client_addresses
     }
+
+
+def awaited_services(host: Host, summaries: Mapping[str, Summary]) -> dict[str, str]:
+    """Return the services for which a rolling restart must wait at this node, with the reasons.
+
+    Those with the alarm `UNAVAILABLE` are reported as such, and only more restarts end `OUTDATED`.
+    """
+    awaited = {}
+    for name, reason in unready_services(host).items():
+        if name not in summaries:
+            awaited[name] = PORTS_CLOSED
+        elif reason and not summaries[name].alarms.keys() & {UNAVAILABLE, OUTDATED}:
+            awaited[name] = reason
+    return awaited

@@ -21,7 +21,7 @@ from comitia.node.admin.fault_tolerance import (
 )
 from comitia.node.admin.integrity import Integrity, damaged_services, integrity
 from comitia.node.admin.password_consistency import mismatch_warning
-from comitia.node.admin.service_health import serves_nothing, summaries
+from comitia.node.admin.service_health import awaited_services, serves_nothing, summaries
 from comitia.node.feature_levels import MemberLevels
 from comitia.node.intact_copies import IntactCopies, MemberCopies
 from comitia.node.member_names import free_number, is_handed_out, member_called
@@ -180,6 +180,8 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     """The empty nodes that run under a present or former member's ID, by peer address."""
     feature_levels: MemberLevels | None = None
     """None from a version without the setting `feature_level`."""
+    unready: dict[str, str] = {}
+    """The services that do not serve fully here yet, with the reasons."""
 
     def member_called(self, number: int) -> int:
         """Return the ID of the member that an operator means by the name with `number`."""
@@ -227,7 +229,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     """Return the current status of the node `host`; `doors` has its front ends' addresses."""
     view, links, storage = host.view, host.links, host.storage
     connected = set(links.connected)
-    members, used_ids = health(host), host.operations.used_ids
+    members, used_ids, services = health(host), host.operations.used_ids, summaries(host)
     placements = {
         f"n{id}": host.application.placement.current.of(id) for id in (*view.voters, *view.learners)
     }
@@ -311,7 +313,8 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         budget=dict(host.application.budget_usage()),
         level=host.application.supported_level,
         feature_levels=host.application.feature_levels,
-        services=summaries(host),
+        services=services,
+        unready=awaited_services(host, services),
         tolerates=members.tolerates,
         member_copies={f"n{id}": row for id, row in host.copies.members.items()},
         zones={name: each.zone for name, each in placements.items() if each.zone},

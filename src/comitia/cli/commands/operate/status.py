@@ -38,7 +38,7 @@ from comitia.system.operator_statistics import OUTDATED, UNAVAILABLE
     "--ignore-service",
     multiple=True,
     metavar="NAME",
-    help="Ignore every alarm of this service for the exit code, as restarts that repair it must.",
+    help="Ignore this service for the exit code, as restarts that repair it must.",
 )
 def command(
     nodes: tuple[str, ...],
@@ -49,8 +49,8 @@ def command(
     """Show every node and service, and how many more nodes may fail.
 
     The exit code is 0 if the cluster serves, no service has an alarm, no data are known to differ,
-    and every member is up, admitted by its peers, caught up and has free disk space.  Otherwise
-    it is 1.
+    and every member is up, admitted by its peers, caught up, ready for all its services and has
+    free disk space.  Otherwise it is 1.
     """
     import msgspec
 
@@ -68,6 +68,7 @@ def command(
             "differences": setting_differences(found),
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
             "troubles": {f"n{id}": reason for id, reason in sorted(health.troubles.items())},
+            "unready": {name: [f"n{id}" for id in ids] for name, ids in health.unready.items()},
             "remedies": health.remedies,
         }
         if health.byzantine is not None:
@@ -81,7 +82,8 @@ def command(
     else:
         _table(health, found, failed)
     counted = [each for each in health.services if each.name not in ignore_service]
-    health = dataclasses.replace(health, services=counted)
+    unready = {name: ids for name, ids in health.unready.items() if name not in ignore_service}
+    health = dataclasses.replace(health, services=counted, unready=unready)
     for service in counted if ignore_alarms else ():
         if UNAVAILABLE in service.alarms:
             click.echo(
