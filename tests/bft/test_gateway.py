@@ -68,6 +68,9 @@ class Replicas:
     def follow(self, members: Sequence[NodeId], newcomers: Sequence[ReplicaInfo]) -> None:
         self.followed = members, newcomers
 
+    def trust(self, certificates: dict[NodeId, bytes]) -> None:
+        self.trusted = certificates
+
     def ask(self, payload: bytes, one: NodeId = 0) -> None:
         ask: ReplicaQuery = decode_query(payload)
         for id in (one,) if one else self.connected:
@@ -442,6 +445,22 @@ def test_a_gateway_learns_the_members_from_f_plus_one_replicas() -> None:
     gateway.on_told(2, told(0, *known))  # late
     gateway.on_told(3, told(0, *known))
     assert replicas.followed == ((2, 3, 4, 5), (five,))
+
+
+def test_a_gateway_learns_a_renewed_key_although_a_liar_repeats_the_old_one() -> None:
+    def told(epoch: int, certificate: bytes) -> bytes:
+        members = (ReplicaInfo(id, "", certificate if id == 2 else b"") for id in (1, 2, 3, 4))
+        packed = encode(Membership(epoch, tuple(members)))
+        return encode(ReplicaReply(0, digest(packed), packed, 0, NOW_MS))
+
+    replicas = Replicas()
+    for src in (1, 2):
+        replicas.gateway.on_told(src, told(1, b"old"))
+    for src, epoch, certificate in (3, 2, b"new"), (1, 2, b"forged"), (1, 1, b"old"):
+        replicas.gateway.on_told(src, told(epoch, certificate))
+        assert replicas.trusted == {2: b"old"}
+    replicas.gateway.on_told(4, told(2, b"new"))
+    assert replicas.trusted == {2: b"new"}
 
 
 def test_tentative_replies_count_when_a_quorum_gives_them_with_one_vote() -> None:

@@ -49,7 +49,7 @@ class Replica(Out):
     """A host without a disk or sockets."""
 
     applied, cluster_name = 0, "test"
-    peers = SimpleNamespace(roster=(), leader_impaired=False)
+    peers = SimpleNamespace(roster=(), keyring=None, leader_impaired=False)
 
     def __init__(self, id, cluster):
         self.id, self.cluster, self.timers = id, cluster, {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -34,6 +35,7 @@ class Host:
     """A host whose node answers at once."""
 
     applied = 0
+    peers = SimpleNamespace(keyring=None)
 
     def __init__(self, id: NodeId) -> None:
         self.node: Any = PROTOCOL.make(id, (1, 2, 3, 4))

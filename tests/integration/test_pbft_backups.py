@@ -154,7 +154,7 @@ def test_an_object_is_backed_up_without_its_class_and_rescued_with_it(tmp_path: 
         assert b"c3" in b"".join(surviving.backup.chunks())
     output = comitia("restore", str(file), "--data", str(new), "--keys", f"{old}/keys", "--yes")
     name = stored_identities(new)[1].cluster
-    assert f"comitia gateway --cluster-name {name}" in output
+    assert f'cluster = "{name}"' in output
     cluster = patient(new)
     cluster._local.settings |= {"object": kind, "cluster": name}
     with serving(cluster), within(180):

@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -41,8 +41,9 @@ def run(*words, code=0):
 class Organisations:
     """Organisation n has the directory `n`, with the keys of the replica n and the client c<n>."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, adopt_record):
         self.directory, self.processes, self.proxies = directory, {}, []
+        self.cluster, self.adopt_record = "ledger", adopt_record
         ports = free_ports(12)
         self.peer = {n: f"127.0.0.1:{port}" for n, port in enumerate(ports[:6], 1)}
         self.http = {n: f"127.0.0.1:{port}" for n, port in enumerate(ports[6:], 1)}
@@ -62,10 +63,11 @@ class Organisations:
         for n in owners:
             (self.keys(n) / "voters.txt").write_text(" ".join(f"n{id}" for id in voters) + "\n")
 
-    def start(self, n, members=FOUNDERS):
+    def configure(self, n, members):
         listed = ", ".join(f'{id} = "{self.peer[id]}"' for id in members)
         values = {
-            "$cluster": "ledger",
+            "$cluster": self.cluster,
+            "adopt_record = true": f"adopt_record = {json.dumps(self.adopt_record)}",
             "$members": f"{{ {listed} }}",
             "$PWD/$org": str(self.directory / str(n)),
             "127.0.0.1:$((7100 + n))": self.peer[n],
@@ -78,7 +80,11 @@ class Organisations:
             text = re.search(rf"cat > \$org/{name} <<END\n(.*?)END", TUTORIAL, re.S)[1]
             for variable, value in values.items():
                 text = text.replace(variable, value)
-            (config := self.directory / str(n) / name).write_text(text)
+            (self.directory / str(n) / name).write_text(text)
+
+    def start(self, n, members=FOUNDERS):
+        self.configure(n, members)
+        config = self.directory / f"{n}/replica.toml"
         with (self.directory / f"{n}.log").open("a") as log:
             command = [sys.executable, "-m", "comitia", "serve", "--config", str(config)]
             self.processes[n] = subprocess.Popen(command, env=ENVIRONMENT, stderr=log)
@@ -110,12 +116,19 @@ class Organisations:
 
 @pytest.fixture
 def organisations(tmp_path):
-    orgs = Organisations(tmp_path)
+    """A cluster that has begun without a record."""
+    with running(tmp_path, adopt_record=False) as orgs:
+        orgs.write_voters(FOUNDERS, FOUNDERS)
+        yield orgs
+
+
+@contextmanager
+def running(tmp_path, adopt_record):
+    orgs = Organisations(tmp_path, adopt_record)
     files = [orgs.make_keys(n) for n in FOUNDERS]
     try:
         for n in FOUNDERS:
             run("keys", "import", orgs.keys(n), *files)
-            orgs.write_voters([n], FOUNDERS)
             orgs.start(n)
         wait(
             lambda: all(orgs.status(n).get("applied", 0) > 4 for n in FOUNDERS), "the cluster", 180
@@ -148,6 +161,13 @@ def test_owners_revoke_a_key_and_replace_an_organisation(organisations):
     assert "record adopt" in orgs.record("approve", 1, "--remove", "c4", code=1)
     orgs.decide("adopt", (1, 2, 3))
 
+    plan = orgs.record("approve", 1, "--remove", "n4", "--dry-run")
+    assert "WARNING: afterwards the replicas are n1, n2, n3" in plan and "no Byzantine" in plan
+    assert "no open proposals" in orgs.record("show", 1)
+    run("keys", "generate", orgs.keys(9), "c1", "c9", "n1")  # a newcomer with others' names
+    refusal = orgs.record("approve", 1, "--add", orgs.export(9), code=1)
+    assert "--renewed c1 --renewed n1" in refusal
+
     name = re.search(
         r"proposal (\w+): approved by n1;", orgs.record("approve", 1, "--remove", "c4")
     )
@@ -160,7 +180,7 @@ def test_owners_revoke_a_key_and_replace_an_organisation(organisations):
     at, decision = orgs.http[2], msgspec.msgpack.encode(Decision(Change(remove=(-4,))))
     challenge = call("GET", at, "/record")[1]["challenge"]
     for owner, code in ((4, 409), (2, 200), (2, 409)):
-        signed = SignedDecision.of(decision, challenge, Keyring(orgs.keys(owner), owner))
+        signed = SignedDecision.of(decision, challenge, Keyring(orgs.keys(owner), owner).seed)
         assert call("POST", at, "/record", msgspec.to_builtins(signed))[0] == code
     assert is_served(thief.accounts)
     assert "has taken effect" in orgs.record("approve", 3, name[1])
@@ -209,7 +229,7 @@ def test_a_renewed_key_takes_the_place_of_the_old_one_also_after_restarts(organi
     shutil.rmtree(orgs.directory / "4/data")
     run("keys", "renew", orgs.keys(4), "n4", "c4")
     orgs.start(4)
-    orgs.decide("approve", (1, 2, 3), "--add", orgs.export(4))
+    orgs.decide("approve", (1, 2, 3), "--add", orgs.export(4), "--renewed", "c4")
     assert not is_served(thief.accounts, 1)
     wait(lambda: orgs.status(4).get("applied"), "n4 to fetch the state")
     wait(lambda: orgs.status(4).get("role") in ("backup", "primary"), "n4 to vote")

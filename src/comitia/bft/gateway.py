@@ -93,6 +93,9 @@ class ReplicaTransport(Protocol):
         `newcomers` has the addresses and certificates of the replicas that have joined.
         """
 
+    def trust(self, certificates: Mapping[NodeId, bytes]) -> None:
+        """Accept these certificates of replicas from now on: their keys may have been renewed."""
+
 
 class ReceiptOrder(PendingBatch):
     """A batch with one command, whose reply the replicas are to sign.
@@ -490,6 +493,8 @@ class Gateway:
             if self.needed > needed:  # the request in flight was counting on fewer liars
                 self._count_anew()
             self._wake()
+        if certificates := self._replica_set.take_certificates():
+            self._replicas.trust(certificates)
 
     def _remove_lapsed(self) -> None:
         """Make the replicas delete expired keys, by sending them an empty request.

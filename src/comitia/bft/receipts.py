@@ -26,7 +26,8 @@ from comitia.errors import Error
 from comitia.kernel import NodeId
 from comitia.machines.reply import Failure, Reply, unpack_replies
 from comitia.machines.state_machine import Command
-from comitia.node.tls.keyring import MEMBERS, name_of, replica_keys
+from comitia.node.tls.key_history import KeyHistory
+from comitia.node.tls.keyring import MEMBERS, history_in, members_file, name_of, replica_keys
 from comitia.protocols.pbft.keys import Ed25519
 
 
@@ -59,6 +60,8 @@ class Receipt:
     _file: _File = field(repr=False)
     kind: type | None = None
     """The replicated class, which decodes arguments and results of the program's own classes."""
+    retired_signers: tuple[str, ...] = ()
+    """The `signers` whose keys have been renewed or revoked since, according to the verifier."""
 
     @classmethod
     def of(
@@ -195,9 +198,20 @@ def verify_receipt(
     Raises InvalidReceipt, KeysError and OSError.
     """
     data = receipt if isinstance(receipt, bytes) else Path(receipt).read_bytes()
-    known = keys if isinstance(keys, Mapping) else replica_keys(Path(keys))
-    trusted = {id: key for id, key in known.items() if id > 0}  # a client is no witness
-    verifier = Ed25519.of(b"", trusted)
+    if isinstance(keys, Mapping):
+        return check_receipt(data, keys, None, cluster, kind)
+    path = members_file(Path(keys))
+    return check_receipt(data, replica_keys(path), history_in(path), cluster, kind)
+
+
+def check_receipt(
+    data: bytes,
+    keys: Mapping[NodeId, bytes],
+    history: KeyHistory | None,
+    cluster: str | None,
+    kind: type | None,
+) -> Receipt:
+    """Do the work of `verify_receipt`, with the present `keys` or those of one earlier period."""
     try:
         file = msgspec.json.decode(data, type=_File)
         statement = Execution.of(
@@ -205,14 +219,19 @@ def verify_receipt(
         ).signed_bytes
     except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
         raise InvalidReceipt(f"this is no receipt: {error}") from error
-    valid = {
-        id: each for id, each in file.signatures.items() if verifier.verify(id, statement, each)
-    }
-    if len(valid) < (needed := signatures_needed(len(trusted))):
+    present = {id: key for id, key in keys.items() if id > 0}  # a client is no witness
+    for trusted in *(history.keys_for(file.cluster, file.slot) if history else ()), present:
+        verify = Ed25519.of(b"", trusted).verify
+        valid = {id: each for id, each in file.signatures.items() if verify(id, statement, each)}
+        if len(valid) >= (needed := signatures_needed(len(trusted))):
+            break
+    else:
         raise InvalidReceipt(
-            f"the receipt needs {needed} signatures of these {len(trusted)} replicas, and has "
-            f"{len(valid)}: it was changed, or needs the {MEMBERS} of its time"
+            f"the receipt needs {needed} signatures of these {len(present)} replicas, and has "
+            f"{len(valid)}: it was changed, or this {MEMBERS} lacks the keys of its slot"
         )
     if cluster not in (None, file.cluster):
         raise InvalidReceipt(f"the receipt is of the cluster {file.cluster!r}, not {cluster!r}")
-    return Receipt(msgspec.structs.replace(file, signatures=valid), kind)
+    gone = history.retired if history else ()
+    retired = tuple(name_of(id) for id in sorted(valid) if trusted[id] in gone)
+    return Receipt(msgspec.structs.replace(file, signatures=valid), kind, retired)

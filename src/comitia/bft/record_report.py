@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
+
 import msgspec
 
 from comitia.kernel import NodeId, Record, replace
+from comitia.node.tls.self_signed import public_in
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.messages import Wish, digest
 from comitia.protocols.pbft.record import NAME_BYTES, Change, ClusterRecord, Participant, label
+from comitia.protocols.pbft.state import max_faulty
 
 AWAITS_CODE = "the replicas have not agreed on their code yet: see `comitia status`"
 
@@ -40,6 +44,43 @@ class Decision(Record):
 
     change: Change
     withdraws: bool = False
+
+
+def participants_of(
+    certificates: Mapping[NodeId, bytes], addresses: Mapping[NodeId, str]
+) -> tuple[Participant, ...]:
+    """Return the holders of `certificates`, in the order of a `Change`."""
+    return tuple(
+        Participant(id, public_in(der), der, addresses.get(id, ""))
+        for id, der in sorted(certificates.items())
+    )
+
+
+def first_record(certificates: Mapping[NodeId, bytes], replicas: Collection[NodeId]) -> Change:
+    """Return the adoption of `replicas` and all clients in `certificates`.  Raises ValueError."""
+    if missing := [label(id) for id in replicas if id not in certificates]:
+        raise ValueError(f"members.pem has no certificate of {', '.join(missing)}")
+    wanted = {id: der for id, der in certificates.items() if id < 0 or id in replicas}
+    return Change(participants_of(wanted, {}))
+
+
+def check_replicas(record: ClusterRecord, change: Change) -> None:
+    """Raise ValueError if a new replica lacks an address, or if too many get new keys at once.
+
+    f + 1 replicas must prove the change with their old keys, or the record could never change
+    again.  A replica with a new key cannot, and f liars may not want to.
+    """
+    for each in change.add:
+        if each.id > 0 and each.id not in record.replicas and not each.address:
+            name = label(each.id)
+            raise ValueError(f"{name} needs an address: --address {name}=HOST:PORT")
+    size = len(record.replicas)
+    most = size - (2 * max_faulty(size) + 1)
+    if sum(each.id in record.replicas for each in change.add) > max(most, 1):
+        raise ValueError(
+            f"a proposal can renew the keys of at most {max(most, 1)} of {size} replicas: "
+            "approve one after the other"
+        )
 
 
 def report_of(node: PbftReplica) -> RecordReport:
@@ -118,18 +159,20 @@ def describe(report: RecordReport) -> list[str]:
     for each in report.proposals:
         names = " ".join(map(label, each.approvers))
         lines.append(f"proposal {each.name}: approved by {names}; it needs {report.needed}")
-        lines += (f"  {line}" for line in _effects(each.change, record))
+        lines += (f"  {line}" for line in effects(each.change, record))
         lines += (f"  waiting for {label(id)} to start and catch up" for id in each.awaited)
     return lines if report.proposals else [*lines, "no open proposals"]
 
 
-def _effects(change: Change | None, record: ClusterRecord | None) -> list[str]:
+def effects(change: Change | None, record: ClusterRecord | None) -> list[str]:
+    """Return one line for each thing that `change` does to `record`."""
     if change is None or record is None:
         return ["adopt a record, or change the members; equal members.pem files give equal names"]
-    present = {each.id for each in record.participants}
+    present = {each.id: each.key for each in record.participants}
     lines = [
         f"{'renew' if each.id in present else 'add'} {label(each.id)} {each.key.hex()}"
         + (f" at {each.address}" if each.address else "")
+        + (f", in place of {present[each.id].hex()[:16]}..." if each.id in present else "")
         for each in change.add
     ]
     lines += (f"remove {label(id)}" for id in change.remove)

@@ -18,9 +18,15 @@ from comitia.node.config import TIMEOUT_MS
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
+from comitia.node.tls.self_signed import public_in
 from comitia.node.transport import frames
 from comitia.node.transport.address_book import AddressBook, AddressEntry
-from comitia.node.transport.links import LinkOwner, PeerLinks, duplicate_process_advice
+from comitia.node.transport.links import (
+    LinkOwner,
+    PeerLinks,
+    duplicate_process_advice,
+    unknown_key_advice,
+)
 from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
@@ -80,7 +86,6 @@ class ReplicaLinks(LinkOwner):
         ring, codec = settings.keyring, PROTOCOL.codec
         self._codec: Codec = codec
         self._cluster, self._members = settings.cluster, tuple(settings.members)
-        self._keys = Ed25519.of(ring.seed, ring.public)
         identity = Identity(settings.cluster, ring.id, PROTOCOL.name, codec.version)
         places = [AddressEntry(id, at) for id, at in settings.members.items()]
         self._ring = ring
@@ -107,7 +112,7 @@ class ReplicaLinks(LinkOwner):
         own, next = name_of(self._ring.id), name_of(self._ring.id - 1)
         raise KeysError(
             f"another gateway runs with the key of {own}, or a program, and each needs its own: "
-            f"comitia keys generate {self._ring.own.parent} {next}, then members.pem to every "
+            f"comitia keys generate {self._ring.directory} {next}, then members.pem to every "
             f"machine, and start this one as {next} (comitia gateway --client {next})"
         )
 
@@ -124,7 +129,21 @@ class ReplicaLinks(LinkOwner):
 
         The text includes the path of the client's key file.
         """
-        return self._refusal and f"{self._refusal} (the key used here is {self._ring.own})"
+        reason = self._refusal or self._unknown_key
+        return reason and f"{reason} (the key used here is {self._ring.own})"
+
+    @property
+    def _unknown_key(self) -> str:
+        """Return the advice for a replica with an unknown key, if too few others are connected.
+
+        One such replica suffices: the others that this client knows may have been replaced.
+        """
+        if len(self.connected) >= self.gateway.needed:
+            return ""
+        advice = {id: unknown_key_advice(id) for id in self._members}
+        return next(
+            (text for id, text in advice.items() if self.links.refusals.get(id) == text), ""
+        )
 
     @property
     def _refusal(self) -> str:
@@ -146,12 +165,21 @@ class ReplicaLinks(LinkOwner):
         """
         if {*members} == {*self._members}:
             return
-        self._ring.learn({each.id: each.certificate for each in newcomers})
+        self.trust({each.id: each.certificate for each in newcomers})
         came = [AddressEntry(each.id, Address.parse(each.at)) for each in newcomers]
         left = [place for place in self.links.book.entries if place.id not in members]
         self._members = tuple(members)
         log.info("members", of=", ".join(map(name_of, members)))
         self.links.book.update([*came, *(replace(place, gone=True) for place in left)], wall_ms())
+
+    def trust(self, certificates: Mapping[NodeId, bytes]) -> None:
+        """Accept `certificates` until this process ends.
+
+        A liar and a replica that lags can together report a retired key, so the key history in
+        `members.pem` overrules them.
+        """
+        retired = () if self._ring.history is None else self._ring.history.retired
+        self._ring.learn({id: c for id, c in certificates.items() if public_in(c) not in retired})
 
     def order_receipt(self, command: Command) -> ReceiptOrder:
         """Return the argument of `Gateway.write_with_receipt`."""
@@ -181,9 +209,16 @@ class ReplicaLinks(LinkOwner):
         return self.links.connected
 
     def request(self, client: NodeId, timestamp: int, operation: bytes) -> Callable[[], None]:
-        request = ClientRequest(client, timestamp, operation)
-        payload = self._codec.encode(signed(request, self._keys, self._cluster, 0))
-        return lambda: self._send(frames.MESSAGE, payload)
+        request, seed, payload = ClientRequest(client, timestamp, operation), b"", b""
+
+        def send() -> None:
+            nonlocal seed, payload
+            if seed != self._ring.seed:  # at first, and if this client's key was renewed since
+                seed = self._ring.seed
+                payload = self._codec.encode(signed(request, Ed25519(seed, ()), self._cluster, 0))
+            self._send(frames.MESSAGE, payload)
+
+        return send
 
     def ask(self, payload: bytes, one: NodeId = 0) -> None:
         self._send(frames.APPLICATION, payload, one)
@@ -198,6 +233,10 @@ class ReplicaLinks(LinkOwner):
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Pass a message from replica `src` to the gateway."""
         self.gateway.on_told(src, payload)
+
+    def on_unknown_key(self, peer: NodeId) -> None:
+        """Ask the other replicas at once whether `peer` has a new key."""
+        self.gateway.ask_who()
 
     def on_linked(self, peer: NodeId) -> None:
         """Log that the connection to replica `peer` is up."""

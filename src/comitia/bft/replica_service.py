@@ -46,6 +46,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.messages import Attestation, Dispute, ReadOnly
+from comitia.protocols.pbft.record import Approve
 from comitia.service.absent_features import NoContentCheck
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback
 from comitia.service.replicated import ReplicatedService
@@ -149,7 +150,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
 
     def after_turn(self) -> None:
         if self._keeper is not None:
-            self._keeper.follow()
+            self._keeper.after_turn()
         has_changed = self._changed
         super().after_turn()
         if has_changed:
@@ -317,10 +318,13 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
     def application_message(self, src: NodeId, payload: bytes) -> None:
         """Handle a `ReplicaQuery` from a gateway (a PBFT client).
 
-        Other replicas may be Byzantine: only their signatures for a feature level are taken.
+        Other replicas may be Byzantine: only their signatures for a feature level are taken, and
+        their histories of keys.
         """
         if src > 0 and self._certifier is not None:
             self._certifier.on_announcement(src, payload)
+        if src > 0 and self._keeper is not None:
+            self._keeper.on_message(src, payload)
         if src > 0 or not self.member or not self._admits(src):
             return
         try:
@@ -348,6 +352,8 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             requests += self._voter.proposals()
         if self._certifier is not None and self.executes:
             requests += self._certifier.proposals()
+        if self._keeper is not None:
+            requests += self._keeper.adoption()
         requests += self._disputes
         self._disputes.clear()
         came, self._new_reads = self._new_reads, []
@@ -361,7 +367,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         if isinstance(request, ReadOnly):
             for client, ask in self._pending_reads.pop(request.token):
                 self._answer_read(client, ask)
-        else:
+        elif not isinstance(request, Approve):
             super().answered(request, result)
 
     def refused(self, request: Request, reason: str) -> None:
@@ -370,6 +376,8 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             del self._pending_reads[request.token]
         elif isinstance(request, Propose) and decode_certificate(request.value) is not None:
             pass  # no member has sent this batch; the certifier repeats it
+        elif isinstance(request, Approve) and self._keeper is not None:
+            self._keeper.on_adoption_refused(reason)
         elif not isinstance(request, Dispute):
             super().refused(request, reason)
 

@@ -76,6 +76,7 @@ class ReplicaSet:
         self.members = tuple(sorted(members))
         self.epoch = 0
         self._answers: dict[NodeId, Membership] = {}
+        self._certificates: dict[NodeId, bytes] = {}  # those that `take_certificates` has returned
         self._suspected: dict[NodeId, float] = {}  # when each suspicion ends, in that order
 
     @property
@@ -127,8 +128,9 @@ class ReplicaSet:
         found = self._agreed(
             (each.epoch, tuple(member.id for member in each.members))
             for each in self._answers.values()
+            if each.epoch > self.epoch or not self.confirmed
         )
-        if found is None or (self.confirmed and found[0] <= self.epoch):
+        if found is None:
             return None
         epoch, ids = found
         newcomers = []
@@ -145,8 +147,21 @@ class ReplicaSet:
                     return None
                 newcomers.append(member)
         self.epoch, self.members, self._witnesses = epoch, ids, 0
-        self._answers.clear()
+        self._answers = {id: each for id, each in self._answers.items() if id in ids}
         return tuple(newcomers)
+
+    def take_certificates(self) -> dict[NodeId, bytes]:
+        """Return the members' certificates that f + 1 replicas report for the present epoch, except
+        those that an earlier call has returned.
+        """
+        present = [each.members for each in self._answers.values() if each.epoch == self.epoch]
+        found = {}
+        for id in self.members if self.confirmed else ():
+            reported = ({m.id: m.certificate for m in members}.get(id) for members in present)
+            certificate = self._agreed(filter(None, reported))
+            if certificate is not None and certificate != self._certificates.get(id):
+                found[id] = self._certificates[id] = certificate
+        return found
 
     def _agreed(self, said: Iterable[T]) -> T | None:
         """Return a value that at least f + 1 replicas have reported, or None; `said` has one value

@@ -95,7 +95,7 @@ class PeerPorts:
         try:
             yield
         except ssl.SSLCertVerificationError as error:
-            reason = f"the key of n{id} is not in {MEMBERS} here: comitia keys import"
+            reason = f"the key of n{id} is not in {MEMBERS} here: fetch that file from an owner"
             raise ConnectionError(reason) from error
         except (ssl.SSLError, ConnectionResetError, BrokenPipeError) as error:
             key = name_of(self._keyring.id)

@@ -145,12 +145,17 @@ class Peers:
         return dict(sorted(addresses.items()))
 
     @property
+    def keyring(self) -> Keyring | None:
+        """The signing keys of the members and clients, if the protocol has any."""
+        return keyring if isinstance(keyring := self._links.keyring, Keyring) else None
+
+    @property
     def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
         """Return (id, peer address, certificate) for each voter that has a signing key, as
         in PBFT.
         """
-        keyring, book = self._links.keyring, self._links.book
-        certificates = keyring.certificates if isinstance(keyring, Keyring) else {}
+        certificates = {} if self.keyring is None else self.keyring.certificates
+        book = self._links.book
         entries = [(id, book.entry(id)) for id in self._local.view.voters if id in certificates]
         return tuple(
             (id, str(entry.peer), certificates[id]) for id, entry in entries if entry is not None
@@ -163,8 +168,8 @@ class Peers:
 
         `addresses` count only for replicas of which this member knows none.
         """
-        keyring, book = self._links.keyring, self._links.book
-        if not isinstance(keyring, Keyring):
+        keyring, book = self.keyring, self._links.book
+        if keyring is None:
             return
         before = set(keyring.certificates)
         keyring.follow_record(keys)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from comitia.node.storage.identity import OutdatedDisk
-from comitia.node.tls.keyring import Keyring, write_atomically
+from comitia.node.tls.keyring import Keyring, name_of, write_atomically
 from comitia.system.logging import Logger
 
 log = Logger("comitia.keys")
@@ -36,7 +36,7 @@ def note_use(keyring: Keyring, cluster: str) -> None:
 
 
 def _path(keyring: Keyring) -> Path:
-    return keyring.own.with_suffix(".restored")
+    return keyring.directory / f"{name_of(keyring.id)}.restored"
 
 
 def _names(keyring: Keyring) -> list[str]:

@@ -65,6 +65,8 @@ class NewCluster(NamedTuple):
     """Whether its members are programs with `comitia.open`."""
     record: bytes = b""
     """The `BackupHeader.record` with which it begins."""
+    has_later_record: bool = False
+    """Whether that comes from the owner's keys, because it has changed since the backup."""
     is_reproducible: bool = False
     """Whether every restore of this backup with these options makes this very cluster."""
 
@@ -93,11 +95,16 @@ def _with_suffix(name: str, suffix: str) -> str:
 def with_old_replicas(cluster: NewCluster, header: BackupHeader) -> NewCluster:
     """Give `cluster` the IDs and the record of the Byzantine replicas that had its state.
 
-    Their keys belong to their IDs, so the ID of a removed liar must not come back.
+    Their keys belong to their IDs, so the ID of a removed liar must not come back.  Raises
+    OperationError.
     """
     if cluster.protocol.keys is None or cluster.protocol.name != header.protocol:
         return cluster
-    return cluster._replace(ids=tuple(sorted(header.voters)), record=header.record)
+    from comitia.ops.byzantine.restored_record import latest_record, replicas_in  # imports PBFT
+
+    record = latest_record(header, configured.trust)
+    ids = replicas_in(record) if record else tuple(sorted(header.voters))
+    return cluster._replace(ids=ids, record=record, has_later_record=record != header.record)
 
 
 def reproducible(cluster: NewCluster, summary: BackupSummary) -> NewCluster:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -50,7 +51,7 @@ def print_plan(
     click.echo("\n".join(lines), err=err)
 
 
-def print_next_steps(cluster: NewCluster) -> None:
+def print_next_steps(cluster: NewCluster, object_class: str = "") -> None:
     """Print the commands that start the new cluster."""
     if cluster.embedded:
         click.echo(
@@ -58,21 +59,40 @@ def print_next_steps(cluster: NewCluster) -> None:
             "node=1 and so on, as the data directory of comitia.open"
         )
         return
-    if cluster.is_reproducible:
-        click.echo(f"made; an owner needs only its own replica's directory in {cluster.data}")
-        click.echo(f"with all private keys on this machine:  comitia up --data {cluster.data}")
-    else:
-        click.echo(f"made; on this machine:  comitia up --data {cluster.data}")
-    serve = f"comitia serve --cluster-name {cluster.name} --id ..."
-    if cluster.protocol.byzantine is not None:
-        serve += f" --protocol {cluster.protocol.name} --options members_ask=false"
+    if cluster.protocol.keys is not None:
+        click.echo("\n".join(_steps_for_owners(cluster, object_class)))
+        return
+    click.echo(f"made; on this machine:  comitia up --data {quote(str(cluster.data))}")
+    serve = f"comitia serve --cluster-name {quote(cluster.name)} --id ..."
     click.echo(f"elsewhere, each with its directory:  {serve}")
-    if cluster.protocol.byzantine is not None:
-        click.echo(
-            f"gateways need the new name:  comitia gateway --cluster-name {cluster.name} ..."
-        )
-        click.echo(f'and so does each client.toml:  cluster = "{cluster.name}"')
-        click.echo("replicas of an object need the same --object as before")
+
+
+def _steps_for_owners(cluster: NewCluster, object_class: str) -> list[str]:
+    """Return how to start Byzantine replicas.  With a record, they need the keys that it names."""
+    from comitia.node.tls.keyring import CLIENT
+    from comitia.ops.byzantine.restored_record import has_private_key
+    from comitia.ops.byzantine.trust import configured
+
+    keys = file.parent if (file := configured.trust and configured.trust.file) else None
+    own = [id for id in cluster.ids if keys and has_private_key(keys, id)]
+    name, nodes = quote(cluster.name), ", ".join(f"n{id}" for id in cluster.ids)
+    lines = [f"made; start each replica with its configuration FILE, whose `members` are {nodes}:"]
+    for id in own or cluster.ids:
+        data = quote(str(cluster.data / f"n{id}"))
+        lines.append(f"  comitia serve --config FILE --cluster-name {name} --data {data}")
+    up = f"comitia up --data {quote(str(cluster.data))}"
+    up += f" --object {object_class}" if object_class else ""
+    if cluster.ids == tuple(range(1, len(cluster.ids) + 1)):  # `comitia up` knows no others
+        if not cluster.record:
+            lines.append(f"or all on this machine, with new keys:  {up}")
+        elif keys is None:
+            lines.append(f"or all on this machine, with their old keys:  {up} --keys DIRECTORY")
+        elif len(own) == len(cluster.ids) and has_private_key(keys, CLIENT):
+            lines.append(f"or all on this machine:  {up} --keys {quote(str(keys))}")
+    return [
+        *lines,
+        f'put the new name into each FILE, client.toml and gateway:  cluster = "{cluster.name}"',
+    ]
 
 
 def _notes_for_owners(cluster: NewCluster, had_record: bool) -> list[str]:
@@ -80,7 +100,10 @@ def _notes_for_owners(cluster: NewCluster, had_record: bool) -> list[str]:
     if cluster.protocol.keys is None:
         return []
     lines = []
-    if cluster.record:
+    if cluster.has_later_record:
+        lines.append("  it gets the present replicas, keys and revocations from your members.pem;")
+        lines.append("    for those at the time of the backup, leave out --keys")
+    elif cluster.record:
         lines.append("  it keeps the record's keys and revocations, so the replicas need their old")
         lines.append("    keys; for other replicas or keys, add --nodes")
         lines.append("  LOST: later changes of the record; a key revoked since then is valid again")

@@ -13,6 +13,7 @@ from comitia.node.tls.keyring import Keyring, is_signed, name_of, sign
 from comitia.system import random
 
 CHALLENGE_BYTES = 16
+WRONG_KEY = "only the private key of"
 
 
 class SignedDecision(msgspec.Struct, forbid_unknown_fields=True):
@@ -23,9 +24,9 @@ class SignedDecision(msgspec.Struct, forbid_unknown_fields=True):
     signature: bytes
 
     @classmethod
-    def of(cls, decision: bytes, challenge: str, keyring: Keyring) -> SignedDecision:
-        """Sign `decision` for the replica that has issued `challenge`, and has `keyring`."""
-        return cls(decision, challenge, sign(keyring.seed, _statement(decision, challenge)))
+    def of(cls, decision: bytes, challenge: str, seed: bytes) -> SignedDecision:
+        """Sign `decision` for the replica that has issued `challenge`, and has the key `seed`."""
+        return cls(decision, challenge, sign(seed, _statement(decision, challenge)))
 
 
 def _statement(decision: bytes, challenge: str) -> bytes:
@@ -46,7 +47,7 @@ class OwnerConsent:
         if not is_signed(
             keyring.seed, _statement(signed.decision, signed.challenge), signed.signature
         ):
-            raise OperationRefused(f"only the private key of {name_of(keyring.id)} can decide here")
+            raise OperationRefused(f"{WRONG_KEY} {name_of(keyring.id)} can decide here")
         if signed.challenge != self.challenge:
             raise OperationRefused("another request came first, or this one was used; try again")
         self.challenge = random.token_bytes(CHALLENGE_BYTES).hex()

@@ -155,6 +155,13 @@ class GeneralSettings(SettingGroup):
         local=True,
         metavar="DIRECTORY",
     )
+    adopt_record: bool = setting(
+        False,
+        "For pbft: approve the keys in members.pem as the cluster's first record, unless it has "
+        "one. From then on, `comitia record approve` changes the replicas and the keys.",
+        Free("The record takes effect once a quorum has approved the same keys."),
+        local=True,
+    )
     tls: str = setting(
         "",
         "The directory of this node's certificate (`comitia tls`); with it, all ports speak TLS.",

@@ -11,18 +11,18 @@ from comitia.node.tls.keyring import (
     MEMBERS,
     KeysError,
     certificates_in,
-    is_self_signed,
     name_of,
-    public_in,
+    private_keys,
     public_text,
-    write_atomically,
+    write_members,
 )
+from comitia.node.tls.self_signed import is_self_signed, public_in
 
 
 def own_certificates(directory: Path) -> dict[NodeId, bytes]:
-    """Return the certificates whose private keys are in `directory`.  Raises KeysError."""
+    """Return the certificates of the newest private keys in `directory`.  Raises KeysError."""
     known = certificates_in(directory / MEMBERS)
-    own = {id: certificate for id, certificate in known.items() if _is_own(directory, id)}
+    own = {id: private_keys(directory, id)[0].certificate for id in known if _is_own(directory, id)}
     if not own:
         raise KeysError(f"{directory} has no private key: comitia keys generate {directory} NAME")
     return own
@@ -34,7 +34,9 @@ def import_certificates(
     """Add the certificates in `files` to `members.pem`, all or none; return each file's ids.
 
     A file may replace only the keys of `renewed`; otherwise its sender could take over the name of
-    another organisation.  Raises KeysError, OSError.
+    another organisation.  For the same reason, no history of keys is imported.
+
+    Raises KeysError, OSError.
     """
     path = directory / MEMBERS
     known = certificates_in(path) if path.exists() else {}
@@ -54,7 +56,7 @@ def import_certificates(
         imported[file] = sorted(offered, reverse=True)
     _check_distinct(known)
     directory.mkdir(parents=True, exist_ok=True)
-    write_atomically(path, public_text(known), 0o644)
+    write_members(path, known)
     return imported
 
 
@@ -79,7 +81,7 @@ def read_exported(file: Path) -> dict[NodeId, bytes]:
     if not certificates:
         raise KeysError(f"{file} holds no public key: want the output of `comitia keys export`")
     for id, certificate in certificates.items():
-        if not is_self_signed(id, certificate):
+        if not is_self_signed(name_of(id), certificate):
             raise KeysError(f"{file}: the certificate of {name_of(id)} is damaged or forged")
     return certificates
 

@@ -3,6 +3,7 @@
     keys/members.pem     everybody's certificate: public, the same file on every machine
     keys/n1.pem          the private key of n1: for its machine alone, mode 0600
     keys/c1.pem          that of a client, c1
+    keys/n1.5d0b91e2.pem an earlier private key of n1, which stays until the record revokes it
     keys/n1.restored     the restored clusters in which n1 has run: see `restored_names.py`
     keys/voters.txt      optional: the only voters to which this machine's replica may change
 
@@ -11,6 +12,7 @@ Keys are Ed25519 (RFC 8032).  A certificate is signed by its own key and trusted
 sides, so the other end is certainly the node with that number.
 
 Once the cluster has a record (`comitia.protocols.pbft.record`), that overrules `members.pem`.
+Each replica then keeps that file up to date, and adds the history of the keys (`key_history.py`).
 """
 
 from __future__ import annotations
@@ -21,8 +23,10 @@ import os
 import ssl
 import stat
 import tempfile
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -30,6 +34,15 @@ from comitia.errors import Error
 from comitia.extras import pip_install
 from comitia.kernel import NodeId
 from comitia.node.config import Config
+from comitia.node.tls.key_history import KeyHistory, Period
+from comitia.node.tls.self_signed import (
+    KEY_BYTES,
+    PRIVATE_KEY_PREFIX,
+    certificate_of,
+    name_in,
+    pem,
+    public_in,
+)
 from comitia.system import random
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.logging import Logger
@@ -44,18 +57,10 @@ CLIENT: NodeId = -1
 RENEW_S = 5.0
 """How often a process checks whether `members.pem` was replaced."""
 
-log = Logger("comitia.keys")
+_ANY = "[nc][0-9]*"
+"""The pattern of the names of members and clients."""
 
-_ED25519 = bytes.fromhex("300506032b6570")  # the algorithm (RFC 8410)
-# Before the 32 bytes of a key.
-_PRIVATE_KEY_PREFIX = bytes.fromhex("302e020100300506032b657004220420")
-_PUBLIC_KEY_PREFIX = bytes.fromhex("302a300506032b6570032100")
-_COMMON_NAME_OID = bytes.fromhex("0603550403")  # commonName
-_UNLIMITED_VALIDITY = b"\x30\x22\x18\x0f20000101000000Z\x18\x0f99991231235959Z"
-_KEY_BYTES, _SIGNATURE_BYTES, _SERIAL_BYTES = 32, 64, 8
-_INTEGER, _BIT_STRING, _UTF8_STRING, _SEQUENCE, _SET, _VERSION = 0x02, 0x03, 0x0C, 0x30, 0x31, 0xA0
-"""The DER tags in a certificate."""
-_LONG_FORM = 0x80  # marks a DER length of several bytes
+log = Logger("comitia.keys")
 
 
 class KeysError(Error, ValueError):
@@ -120,37 +125,98 @@ class RecordedKeys(NamedTuple):
     """Those of new replicas that this replica's owner has approved, so that they can catch up."""
     revoked: Collection[bytes]
     """Public keys."""
+    period: Period
+    record: bytes
+    """As in `KeyHistory`."""
 
     def unrevoked(self, certificates: Mapping[NodeId, bytes]) -> dict[NodeId, bytes]:
         return {id: der for id, der in certificates.items() if public_in(der) not in self.revoked}
 
 
+class PrivateKey(NamedTuple):
+    """The contents of a file such as `n1.pem`."""
+
+    seed: bytes
+    certificate: bytes
+    path: Path
+
+
 class Keyring:
-    """A node's own key, and the certificates of all nodes and clients."""
+    """A node's own key, and the certificates of all nodes and clients.
+
+    During a renewal the node has several private keys.  It begins with the one in `members.pem`,
+    and changes to another when the record revokes that one, or when its peers refuse it.
+    """
 
     byzantine = True
     optional = False
+    adopts_record = False
+    """The setting `adopt_record`."""
 
     def __init__(self, directory: Path, id: NodeId | str) -> None:
         """Load the private key of `id` and all certificates from `directory`.  Raises KeysError."""
         id = number_of(id) if isinstance(id, str) else id
-        self.id, self._directory = id, directory
-        self.own = directory / f"{name_of(id)}.pem"
-        """The path of the file with this node's private key."""
+        self.id, self.directory = id, directory
         self._members_path = directory / MEMBERS
         self.on_change: list[Callable[[Collection[NodeId]], None]] = []
         """Called when certificates have changed, with the ids of replaced and removed ones."""
         self._recorded: RecordedKeys | None = None
-        self.seed = _read_seed(self.own)
-        _signing_key(self.seed)  # fails now if PyNaCl is missing, and not at the first message
+        self._is_behind = False  # the last attempt to update the directory has failed
+        own = private_keys(directory, id)
+        _signing_key(own[0].seed)  # fails now if PyNaCl is missing, and not at the first message
         self._stamp = _file_stamp(self._members_path)
-        self.certificates = certificates_in(self._members_path)
+        self.certificates = self._stored = certificates_in(self._members_path)
+        self.history = history_in(self._members_path)
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
         if self.certificates.get(id) is None:
             raise KeysError(
                 f"{directory / MEMBERS} has no certificate of {name_of(id)}: the key is revoked, "
                 "or this file is older than the key"
             )
+        self._key = next((key for key in own if key.certificate == self.certificates[id]), own[0])
+
+    @property
+    def seed(self) -> bytes:
+        """The private key in use."""
+        return self._key.seed
+
+    @property
+    def own(self) -> Path:
+        """The path of the file with that key."""
+        return self._key.path
+
+    def usable_keys(self) -> list[PrivateKey]:
+        """Return this node's private keys that are on disk and not revoked, the newest first."""
+        revoked = () if self._recorded is None else self._recorded.revoked
+        try:
+            keys = private_keys(self.directory, self.id)
+        except KeysError as error:
+            log.warning("private keys not read", reason=str(error))
+            return []
+        return [key for key in keys if public_in(key.certificate) not in revoked]
+
+    def try_another_key(self) -> None:
+        """Change to this node's next private key, if it has several: the peers refuse this one.
+
+        Without a record, the operator chooses a replica's key with `members.pem`.
+        """
+        if self.id > 0 and self.history is None:
+            return
+        if keys := self.usable_keys():
+            seeds = [key.seed for key in keys]
+            self._use(keys[(seeds.index(self.seed) + 1) % len(keys) if self.seed in seeds else 0])
+
+    def _find_own_key(self) -> None:
+        """Follow the key in use to its present file; if it is gone or revoked, take the newest."""
+        if keys := self.usable_keys():
+            self._use(next((key for key in keys if key.seed == self.seed), keys[0]))
+
+    def _use(self, key: PrivateKey) -> None:
+        before, self._key = self._key, key
+        if key.seed != before.seed:
+            log.info("using another key", of=name_of(self.id), file=str(key.path))
+            for listener in self.on_change:
+                listener([])
 
     @property
     def public(self) -> Mapping[NodeId, bytes]:
@@ -161,6 +227,7 @@ class Keyring:
         """Return the TLS context for peer connections: the server side if `server_side`, else the
         client side.
         """
+        self._find_own_key()
         kind = ssl.PROTOCOL_TLS_SERVER if server_side else ssl.PROTOCOL_TLS_CLIENT
         context = ssl.SSLContext(kind)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -175,13 +242,13 @@ class Keyring:
 
         A password cannot show the owner's consent, since commands send it to Byzantine replicas.
         """
-        if self._recorded is not None:
+        if self._recorded is not None or self.adopts_record:
             raise KeysError(
                 "the record names the replicas: each owner approves a change at its own replica, "
                 "with `comitia record approve`"
             )
         try:
-            names = (self._directory / VOTERS).read_text().replace(",", " ").split()
+            names = (self.directory / VOTERS).read_text().replace(",", " ").split()
         except FileNotFoundError:
             return
         if set(map(number_of, names)) != set(voters):
@@ -197,7 +264,7 @@ class Keyring:
         if (recorded := self._recorded) is not None:
             # A replica that lags may have to learn the newer record from replicas that it lacks.
             trusted = {id: der for id, der in recorded.unrevoked(certificates).items() if id > 0}
-            trusted |= {**recorded.joining, **recorded.certificates, self.id: before[self.id]}
+            trusted |= {self.id: before[self.id], **recorded.joining, **recorded.certificates}
         if trusted == before:
             return
         self.certificates = trusted
@@ -212,31 +279,66 @@ class Keyring:
     def follow_record(self, recorded: RecordedKeys) -> None:
         """From now on trust the `recorded` certificates, no other client, and no revoked key.
 
-        `members.pem` follows, for the owner's commands and clients.
+        The key directory follows, for the owner's commands and clients.
         """
-        self._recorded, stored = recorded, self.certificates
+        history = self.history or KeyHistory(recorded.period, recorded.record)
+        self._recorded, self.history = recorded, history.reach(recorded.period, recorded.record)
+        self._find_own_key()
+        self.learn(self._store(recorded))
+
+    def learn_periods(self, periods: Iterable[Period]) -> None:
+        """Add `periods` to the history, once this replica follows a record."""
+        if self.history is None or self._recorded is None:
+            return
+        if (history := self.history.learn(periods)) != self.history:
+            self.history = history
+            self._store(self._recorded)
+
+    def _store(self, recorded: RecordedKeys) -> Mapping[NodeId, bytes]:
+        """Update `members.pem`, and return the certificates that it had.
+
+        Delete the earlier private keys that are revoked: with those of f + 1 replicas, a thief
+        could forge a receipt for their period.
+        """
+        assert self.history is not None
+        stored, path = self.certificates, self._members_path
         try:
-            stored = certificates_in(self._members_path)
-            # Keys that still await their approval stay.
+            stored = certificates_in(path)
+            earlier = {each: certificates_in(each) for each in _earlier_files(self.directory, _ANY)}
+            # Keys that still await their approval stay, unless the recorded one is still needed.
             wanted = {self.id: self.certificates[self.id], **recorded.certificates}
             wanted |= recorded.unrevoked(stored)
-            if wanted != stored:
-                write_atomically(self._members_path, public_text(wanted), 0o644, name_of(self.id))
+            for file, certificates in earlier.items():
+                wanted |= certificates.items() & recorded.certificates.items()
+                if certificates and not recorded.unrevoked(certificates):
+                    file.unlink(missing_ok=True)
+            if (text := public_text(wanted) + self.history.text()) != _read_public(path):
+                write_atomically(path, text, 0o644, name_of(self.id))
+            self._is_behind = False
         except (KeysError, OSError) as error:
-            log.warning("members.pem does not follow the record", reason=str(error))
-        self.learn(stored)
+            if not self._is_behind:
+                log.warning("members.pem does not follow the record", reason=str(error))
+            self._is_behind = True
+        return stored
 
     def renew(self) -> None:
         """Reload `members.pem`, the file with all trusted certificates, if it has changed
         on disk.
         """
+        if self._is_behind and self._recorded is not None:
+            self._store(self._recorded)
         stamp = _file_stamp(self._members_path)
         if stamp != self._stamp:
             self._stamp = stamp
             try:
-                self.learn(certificates_in(self._members_path))
+                before, self._stored = self._stored, certificates_in(self._members_path)
+                if self._recorded is not None and history_in(self._members_path) is None:
+                    self._store(self._recorded)  # somebody has copied another file over it
             except KeysError as error:
                 log.error("keys not renewed", reason=str(error))
+                return
+            # A client may have learnt later keys from the replicas than the file has.
+            self.learn(dict(self._stored.items() - (before.items() if self.id < 0 else ())))
 
     async def keep_renewed(self) -> None:
         """Poll `members.pem`, the file with all certificates, until cancelled; reload it when it
@@ -259,30 +361,57 @@ class Keyring:
 
 def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list[NodeId]:
     """Create a key for each of `ids` that has none, and return the ids that got a new key.  If
-    `anew` is true, existing keys are replaced too.
+    `anew` is true, the others get one too, and their earlier keys stay beside it.
 
+    If `members.pem` follows a record, it gets a renewed key only when the record does.
     Raises KeysError, OSError.
     """
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / MEMBERS
     certificates = certificates_in(path) if path.exists() else {}
-    new = [id for id in ids if anew or id not in certificates]
+    history = history_in(path) if path.exists() else None
+    new = [id for id in dict.fromkeys(ids) if anew or id not in certificates]
     for id in new:
-        seed = random.token_bytes(_KEY_BYTES)
-        certificates[id] = _certificate(name_of(id), seed)
-        text = _pem("PRIVATE KEY", _PRIVATE_KEY_PREFIX + seed) + _pem(
-            "CERTIFICATE", certificates[id]
-        )
-        write_atomically(directory / f"{name_of(id)}.pem", text, 0o600)
+        file, seed = directory / f"{name_of(id)}.pem", random.token_bytes(KEY_BYTES)
+        earlier = _keep_private(file) if file.exists() else None
+        certificate = certificate_of(name_of(id), _signing_key(seed))
+        text = pem("PRIVATE KEY", PRIVATE_KEY_PREFIX + seed) + pem("CERTIFICATE", certificate)
+        write_atomically(file, text, 0o600)
+        if history is None or earlier is None or id not in certificates:
+            certificates[id] = certificate
     if new:
-        write_atomically(path, public_text(certificates), 0o644)
+        write_members(path, certificates)
     return new
+
+
+def _keep_private(file: Path) -> Path | None:
+    """Copy the private key in `file` beside it, and return the copy; None if it is damaged."""
+    try:
+        (certificate,) = certificates_in(file).values()
+    except ValueError:
+        return None
+    copy = _beside(file, public_in(certificate))
+    write_atomically(copy, _read_public(file), 0o600)
+    return copy
+
+
+def write_members(path: Path, certificates: Mapping[NodeId, bytes]) -> None:
+    """Replace the certificates in the members.pem at `path`.  Raises KeysError, OSError.
+
+    Its history stays.  If it has none and loses the key of a replica, a copy of the file is kept,
+    with which the receipts and backups of its time verify.
+    """
+    before, history = (certificates_in(path), history_in(path)) if path.exists() else ({}, None)
+    if history is None and any(id > 0 and certificates.get(id) != before[id] for id in before):
+        text = public_text(before)
+        write_atomically(_beside(path, sha256(text.encode()).digest()), text, 0o644)
+    write_atomically(path, public_text(certificates) + (history.text() if history else ""), 0o644)
 
 
 def public_text(certificates: Mapping[NodeId, bytes]) -> str:
     """Return `certificates` in the format of `members.pem`."""
     return "".join(
-        f"{name_of(id)}\n{_pem('CERTIFICATE', der)}" for id, der in sorted(certificates.items())
+        f"{name_of(id)}\n{pem('CERTIFICATE', der)}" for id, der in sorted(certificates.items())
     )
 
 
@@ -298,7 +427,9 @@ def keyring(config: Config) -> Keyring:
         generate_at_once(directory, [*founders, CLIENT])
         if config.node not in certificates_in(directory / MEMBERS):  # a node that joins later
             generate(directory, [config.node])
-    return Keyring(directory, config.node)
+    ring = Keyring(directory, config.node)
+    ring.adopts_record = config.adopt_record
+    return ring
 
 
 def _file_stamp(path: Path) -> tuple[int, int]:
@@ -337,32 +468,79 @@ def certificates_in(path: Path) -> dict[NodeId, bytes]:
     """Read the PEM file at `path`, and return a map from node id to certificate.  Raises
     KeysError.
     """
-    try:
-        text = path.read_text(encoding="utf-8")
-    except OSError as error:
-        command = f"comitia keys generate {path.parent} n1 n2 n3 n4 c1"
-        raise KeysError(f"{path}: {error.strerror}; make keys: {command}") from error
+    text = _read_public(path)
     begin, end = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
     certificates = {}
     try:
         for part in text.split(begin)[1:]:
             der = ssl.PEM_cert_to_DER_cert(begin + part[: part.index(end) + len(end)])
-            offset = der.rindex(_COMMON_NAME_OID) + len(_COMMON_NAME_OID)
-            name = der[offset + 2 : offset + 2 + der[offset + 1]].decode()
             public_in(der)
-            certificates[number_of(name)] = der
+            certificates[number_of(name_in(der))] = der
     except (ValueError, IndexError) as error:
         raise KeysError(f"{path}: not certificates with Ed25519 keys: {error}") from error
     return certificates
 
 
+def _read_public(path: Path) -> str:
+    try:
+        return path.read_text(encoding="utf-8")
+    except OSError as error:
+        command = f"comitia keys generate {path.parent} n1 n2 n3 n4 c1"
+        raise KeysError(f"{path}: {error.strerror}; make keys: {command}") from error
+
+
+def members_file(path: Path) -> Path:
+    """Return `path` if it is a file, and otherwise the members.pem in that directory."""
+    return path if path.is_file() else path / MEMBERS
+
+
+def history_in(path: Path) -> KeyHistory | None:
+    """Return the history in the members.pem at `path`, if it has one.  Raises KeysError."""
+    text = _read_public(path)
+    try:
+        return KeyHistory.parse(text)
+    except ValueError as error:
+        advice = "delete that block, and a replica fetches it from the others"
+        raise KeysError(f"{path}: its KEY HISTORY is damaged ({error}); {advice}") from error
+
+
 def replica_keys(path: Path) -> dict[NodeId, bytes]:
-    """Return the replicas' public keys in a members.pem, or in its directory.  Raises KeysError."""
-    path = path if path.is_file() else path / MEMBERS
+    """Return the replicas' public keys in a members.pem, or in its directory, except those that its
+    history has retired.  Raises KeysError.
+    """
+    path = members_file(path)
+    retired = history.retired if (history := history_in(path)) else ()
     keys = {id: public_in(der) for id, der in certificates_in(path).items() if id > 0}
-    if not keys:
+    if not (keys := {id: key for id, key in keys.items() if key not in retired}):
         raise KeysError(f"{path} has no certificate of a replica")
     return keys
+
+
+def private_keys(directory: Path, id: NodeId) -> list[PrivateKey]:
+    """Return the private keys of `id`, the newest first.  Raises KeysError."""
+    newest = _read_private(directory / f"{name_of(id)}.pem")
+    keys = {newest.seed: newest}
+    for path in _earlier_files(directory, name_of(id)):
+        with suppress(KeysError):  # a replica may have just deleted it
+            key = _read_private(path)
+            keys.setdefault(key.seed, key)
+    return [*keys.values()]
+
+
+def _earlier_files(directory: Path, name: str) -> list[Path]:
+    return sorted(directory.glob(f"{name}.{'[0-9a-f]' * 8}.pem"))
+
+
+def _beside(path: Path, public: bytes) -> Path:
+    """Return the name under which the file `path` is kept, when it is replaced."""
+    return path.with_suffix(f".{public[:4].hex()}.pem")
+
+
+def _read_private(path: Path) -> PrivateKey:
+    seed = _read_seed(path)
+    for certificate in certificates_in(path).values():
+        return PrivateKey(seed, certificate, path)
+    raise KeysError(f"{path}: no certificate follows the private key")
 
 
 def _read_seed(path: Path) -> bytes:
@@ -382,15 +560,9 @@ def _read_seed(path: Path) -> bytes:
         der = b64decode(rest.partition("-----END PRIVATE KEY-----")[0])
     except ValueError as error:
         raise KeysError(f"{path}: no private key: {error}") from error
-    if not der.startswith(_PRIVATE_KEY_PREFIX) or len(der) != len(_PRIVATE_KEY_PREFIX) + _KEY_BYTES:
+    if not der.startswith(PRIVATE_KEY_PREFIX) or len(der) != len(PRIVATE_KEY_PREFIX) + KEY_BYTES:
         raise KeysError(f"{path}: no private key of the kind Ed25519")
-    return der[-_KEY_BYTES:]
-
-
-def public_in(certificate: bytes) -> bytes:
-    """Return the public key in a certificate.  Raises ValueError."""
-    offset = certificate.index(_PUBLIC_KEY_PREFIX) + len(_PUBLIC_KEY_PREFIX)
-    return certificate[offset : offset + _KEY_BYTES]
+    return der[-KEY_BYTES:]
 
 
 def _signing_key(seed: bytes) -> SigningKey:
@@ -410,67 +582,6 @@ def sign(seed: bytes, statement: bytes) -> bytes:
 def is_signed(seed: bytes, statement: bytes, signature: bytes) -> bool:
     """Return whether `signature` was made with `seed`, which gives a statement only one."""
     return hmac.compare_digest(sign(seed, statement), signature)
-
-
-def _certificate(name: str, seed: bytes) -> bytes:
-    """Return a self-signed X.509 certificate (RFC 5280) with the subject `name`.
-
-    `seed` is the Ed25519 private key.
-    """
-    key = _signing_key(seed)
-    body = _certificate_body(name, bytes(key.verify_key), random.token_bytes(_SERIAL_BYTES))
-    return _with_signature(body, bytes(key.sign(body).signature))
-
-
-def is_self_signed(id: NodeId, certificate: bytes) -> bool:
-    """Return whether the owner of the key in `certificate` has made it for `id` with `generate`.
-
-    Only that exact form passes, so TLS and this module cannot read different keys or names in it.
-    """
-    from nacl.exceptions import CryptoError
-    from nacl.signing import VerifyKey
-
-    public, signature = public_in(certificate), certificate[-_SIGNATURE_BYTES:]
-    serial = certificate.partition(_ED25519)[0][-_SERIAL_BYTES:]
-    body = _certificate_body(name_of(id), public, serial)
-    try:
-        VerifyKey(public).verify(body, signature)
-    except CryptoError:
-        return False
-    return certificate == _with_signature(body, signature)
-
-
-def _certificate_body(name: str, public_key: bytes, serial_number: bytes) -> bytes:
-    subject = _der(
-        _SEQUENCE, _der(_SET, _der(_SEQUENCE, _COMMON_NAME_OID + _der(_UTF8_STRING, name.encode())))
-    )
-    public = _PUBLIC_KEY_PREFIX + public_key
-    version, serial = (
-        _der(_VERSION, b"\x02\x01\x02"),
-        _der(_INTEGER, b"\x01" + serial_number),
-    )
-    return _der(
-        _SEQUENCE, version + serial + _ED25519 + subject + _UNLIMITED_VALIDITY + subject + public
-    )
-
-
-def _with_signature(body: bytes, signature: bytes) -> bytes:
-    return _der(_SEQUENCE, body + _ED25519 + _der(_BIT_STRING, b"\0" + signature))
-
-
-def _der(tag: int, content: bytes) -> bytes:
-    """Return one value in the Distinguished Encoding Rules (X.690)."""
-    size = len(content)
-    length = size.to_bytes(max(1, (size.bit_length() + 7) // 8), "big")
-    return (
-        bytes([tag, *([] if size < _LONG_FORM else [_LONG_FORM | len(length)])]) + length + content
-    )
-
-
-def _pem(label: str, der: bytes) -> str:
-    text = b64encode(der).decode()
-    lines = "\n".join(text[start : start + 64] for start in range(0, len(text), 64))
-    return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n"
 
 
 def write_atomically(path: Path, text: str, mode: int, writer: str = "") -> None:

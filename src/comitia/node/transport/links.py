@@ -114,6 +114,9 @@ class LinkOwner:
     def on_keys_changed(self) -> None:
         """Called when there are new or changed keys."""
 
+    def on_unknown_key(self, peer: NodeId) -> None:
+        """Called when a key that this node does not know has answered at the address of `peer`."""
+
 
 class PeerLinks:
     """Manages one node's connections with its peers: dials, accepts, pings and sends frames."""
@@ -136,6 +139,7 @@ class PeerLinks:
         peers.
         """
         self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
+        self._hung_up: set[NodeId] = set()  # the peers that seem not to know this node's key
         if isinstance(keyring, Keyring):
             keyring.on_change.append(self._on_keyring_change)
         self.byzantine = keyring is not None and keyring.byzantine
@@ -374,6 +378,7 @@ class PeerLinks:
         tls = None if plaintext or self.keyring is None else self.keyring.context(server_side=False)
         self._plaintext_peers.discard(peer)
         keys = () if self.keyring is None else self.keyring.keys_of((peer,))
+        own_key = self._own_key
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 await self._dialler.open(lambda: outbound, address.host, address.port, tls)
@@ -384,6 +389,7 @@ class PeerLinks:
                 unknown_key_advice(peer) if self.byzantine else tls_advice(peer, error)
             )
             self._warn_once("peer not safe", peer, reason, address=str(address))
+            self._owner.on_unknown_key(peer)
             return False
         except (OSError, ValueError) as error:  # ValueError: invalid host name
             log.debug("peer not reached", node=peer, address=str(address), error=str(error))
@@ -403,9 +409,24 @@ class PeerLinks:
             self.rtt_ms.pop(peer, None)
         if not outbound.welcomed:
             self._fall_back_to_plaintext(peer, tls)
-            if self.identity.node < 0 and outbound.hung_up:
-                self.on_refused(peer, unknown_client_advice(self.identity.node, peer))
+            if outbound.hung_up and own_key == self._own_key:
+                self._on_hang_up(peer)
         return outbound.welcomed
+
+    @property
+    def _own_key(self) -> bytes:
+        return self.keyring.seed if isinstance(self.keyring, Keyring) else b""
+
+    def _on_hang_up(self, peer: NodeId) -> None:
+        """Note that `peer` seems not to know this node's key.  Try another key once more peers
+        have hung up than may lie.
+        """
+        if self.identity.node < 0:
+            self.on_refused(peer, unknown_client_advice(self.identity.node, peer))
+        self._hung_up.add(peer)
+        if isinstance(self.keyring, Keyring) and len(self._hung_up) > len(self._dial_tasks) // 3:
+            self._hung_up.clear()
+            self.keyring.try_another_key()
 
     def _ping(self) -> None:
         self._dial_everyone()  # a node with a tombstone may have become a member
@@ -690,6 +711,7 @@ class PeerLinks:
     def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
         assert self._receiver is not None
         self._dial_results.on_welcome(peer)
+        self._hung_up.discard(peer)
         if (reason := self._check_handshake(peer, welcome, dialled=True)) is not None:
             self._refuse(peer, reason)
             return
@@ -759,8 +781,9 @@ def unknown_key_advice(peer: NodeId) -> str:
     trusted certificates, `members.pem`.
     """
     return (
-        f"n{peer} has a key that is not in members.pem here: generate the keys of newcomers beside "
-        "those that there are, and copy members.pem to every machine"
+        f"n{peer} has a key that is not in members.pem here: if keys have changed, fetch "
+        "members.pem from the owner of a replica, and the present `members`; without a record, "
+        "copy the newest members.pem to every machine"
     )
 
 

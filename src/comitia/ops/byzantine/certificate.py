@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NamedTuple
 
 import msgspec
@@ -67,21 +68,30 @@ def check_certificate(
     trust = trust or Trust(dict(certificate.keys), "in the file itself; --keys checks with yours")
     if trust.cluster not in (None, header.cluster):
         raise NotCertified(f"{backup.path} is of cluster {header.cluster!r}, not {trust.cluster!r}")
-    signers = set()
-    for attestation in certificate.attestations:
-        statement = statement_of(attestation, trust)
-        if statement is not None and (statement.header, statement.digest) == (header, digest):
-            signers.add(attestation.replica)
-    signers.intersection_update(header.voters)
-    # A forger chooses the header, so the header may raise the threshold, but never lower it.
-    needed = max(trust.needed, max_faulty(len(header.voters)) + 1)
-    line = f"signed by {node_names(signers) or 'no replica'}, according to the keys {trust.source}"
-    if len(signers) < needed:
-        raise NotCertified(
-            f"{backup.path} needs {needed} signatures, and is {line}: it was changed, or the "
-            "replicas had other keys at that time"
+    periods = trust.history.keys_for(header.cluster, header.slot) if trust.history else ()
+    for trusted in *(replace(trust, keys=keys) for keys in periods), trust:
+        statements = [
+            (each.replica, statement_of(each, trusted)) for each in certificate.attestations
+        ]
+        signers = {
+            id
+            for id, statement in statements
+            if statement is not None and (statement.header, statement.digest) == (header, digest)
+        }.intersection(header.voters)
+        # A forger chooses the header, so the header may raise the threshold, but never lower it.
+        needed = max(trusted.needed, max_faulty(len(header.voters)) + 1)
+        line = (
+            f"signed by {node_names(signers) or 'no replica'}, according to the keys {trust.source}"
         )
-    return Signers(tuple(sorted(signers)), line)
+        if len(signers) >= needed:
+            retired = trust.history.retired if trust.history else ()
+            if gone := node_names({id for id in signers if trusted.keys[id] in retired}):
+                line += f"; those of {gone} were retired after that slot"
+            return Signers(tuple(sorted(signers)), line)
+    raise NotCertified(
+        f"{backup.path} needs {needed} signatures, and is {line}: it was changed, or the "
+        "replicas had other keys at that time"
+    )
 
 
 def _sealed_certificate(backup: Backup) -> Certificate | None:

@@ -9,22 +9,37 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
-from comitia.bft.record_report import AWAITS_CODE, Decision, RecordReport
+from comitia.bft.record_report import (
+    AWAITS_CODE,
+    Decision,
+    RecordReport,
+    check_replicas,
+    effects,
+    first_record,
+    participants_of,
+)
 from comitia.clients.admin import call, status_of
 from comitia.clients.untrusted import printable
-from comitia.kernel import NodeId
-from comitia.node.admin.owner_consent import SignedDecision
+from comitia.kernel import NodeId, replace
+from comitia.node.admin.owner_consent import WRONG_KEY, SignedDecision
+from comitia.node.admin.status import NodeStatus
 from comitia.node.tls.key_exchange import read_exported
-from comitia.node.tls.keyring import Keyring, KeysError, name_of, public_in
+from comitia.node.tls.keyring import Keyring, KeysError, name_of
 from comitia.ops.admin_requests import ChangeRejected, request_change
+from comitia.ops.byzantine.code_trial import try_code
+from comitia.ops.byzantine.tolerance import describe_size
+from comitia.ops.byzantine.votes import max_faulty
+from comitia.ops.cluster_status import node_names
 from comitia.ops.errors import OperationError
-from comitia.protocols.pbft.record import Change, Participant
+from comitia.protocols.pbft.record import Change, ClusterRecord, Participant
 
 START_S, POLL_S = 10.0, 0.2
 """An adoption waits this long for the object of a cluster that has just started."""
+NO_RECORD = "this cluster has no record yet: see `comitia record adopt --help`"
 
 
 class _Answer(msgspec.Struct):
@@ -45,7 +60,7 @@ def participants_in(
 ) -> tuple[Participant, ...]:
     """Return the participants in `file`, the output of `comitia keys export`."""
     try:
-        return _participants(read_exported(file), addresses or {})
+        return participants_of(read_exported(file), addresses or {})
     except (KeysError, OSError) as error:
         raise OperationError(str(error)) from error
 
@@ -82,11 +97,11 @@ def adopt(node: str, keys: Path, code: str = "") -> RecordReport:
     answer = _ask(node)
     if answer.report.record is not None:
         return answer.report
-    keyring, replicas = _keyring(keys, answer.replica), answer.report.replicas
-    if missing := [name_of(id) for id in replicas if id not in keyring.certificates]:
-        raise OperationError(f"{keys} has no certificate of {', '.join(missing)}")
-    certificates = {id: der for id, der in keyring.certificates.items() if id < 0 or id in replicas}
-    decision = Decision(Change(_participants(certificates, {}), code=code))
+    try:
+        change = first_record(_keyring(keys, answer.replica).certificates, answer.report.replicas)
+    except ValueError as error:
+        raise OperationError(f"{keys}: {error}") from error
+    decision = Decision(replace(change, code=code))
     deadline_s = time.monotonic() + START_S
     while True:
         try:
@@ -95,6 +110,75 @@ def adopt(node: str, keys: Path, code: str = "") -> RecordReport:
             if AWAITS_CODE not in str(rejection) or time.monotonic() > deadline_s:
                 raise
         time.sleep(POLL_S)
+
+
+class Plan(NamedTuple):
+    """What an owner is about to approve."""
+
+    change: Change
+    record: ClusterRecord
+    """The record for which `lines` hold."""
+    lines: list[str]
+
+
+def plan(node: str, change: Change | str, renewed: Collection[NodeId] = ()) -> Plan | None:
+    """Describe `change`, or the open proposal of that name; None if it has just taken effect.
+
+    `renewed` has the participants whose keys the owner means to replace.
+    """
+    report = read_record(node)
+    if (record := report.record) is None:
+        raise OperationError(NO_RECORD)
+    if record.last_change == change:
+        return None
+    change = _named(report, change) if isinstance(change, str) else change
+    if objection := record.objection(change):
+        if record.last_change == change.name:
+            return None
+        raise OperationError(objection)
+    try:
+        check_replicas(record, change)
+    except ValueError as error:
+        raise OperationError(str(error)) from error
+    _require_named(record, change, renewed)
+    lines = [*effects(change, record), _tolerance_after(node, record, change)]
+    if change.code:
+        lines.append(try_code(node, change.code))
+    return Plan(change, record, lines)
+
+
+def _require_named(record: ClusterRecord, change: Change, renewed: Collection[NodeId]) -> None:
+    """Refuse a file that would take over another's name: any client's, or a replica's beside the
+    keys of a newcomer.
+    """
+    present, added = {each.id for each in record.participants}, [each.id for each in change.add]
+    has_newcomer = not present.issuperset(added)
+    replaced = [id for id in added if id in present and (id < 0 or has_newcomer)]
+    if names := [name_of(id) for id in replaced if id not in renewed]:
+        raise OperationError(
+            f"this replaces the key of {', '.join(names)}, and the holder of the new key gets all "
+            "that belongs to that name; if its owner has sent it, add "
+            + " ".join(f"--renewed {name}" for name in names)
+        )
+
+
+def _tolerance_after(node: str, record: ClusterRecord, change: Change) -> str:
+    before, after = len(record.replicas), record.after(change, 0).replicas
+    size = describe_size(_status(node), len(after))
+    is_lower = max_faulty(len(after)) < max_faulty(before)
+    return f"{'WARNING: ' * is_lower}afterwards the replicas are {node_names(after)}, {size}"
+
+
+def approve_plan(node: str, keys: Path, planned: Plan) -> RecordReport:
+    """Approve the change in `planned`, unless it would now do something else than the plan says."""
+    report, change = read_record(node), planned.change
+    record = report.record or planned.record
+    if record.last_change == change.name != planned.record.last_change:
+        return report
+    is_same = effects(change, record) == effects(change, planned.record)
+    if not is_same or record.replicas != planned.record.replicas:
+        raise OperationError("the record has changed since this plan was made; try again")
+    return approve(node, keys, change)
 
 
 def approve(node: str, keys: Path, change: Change | str) -> RecordReport:
@@ -115,11 +199,15 @@ def withdraw(node: str, keys: Path, name: str) -> RecordReport:
     return _decide(node, keys, Decision(change, withdraws=True))
 
 
-def _installed_code(node: str) -> str:
+def _status(node: str) -> NodeStatus:
     try:
-        facts = status_of(node).facts
+        return status_of(node)
     except OSError as error:
         raise OperationError(f"{node}: {printable(str(error))}") from error
+
+
+def _installed_code(node: str) -> str:
+    facts = _status(node).facts
     if "code_installed" not in facts:
         raise OperationError(f"{node}: this replica runs no object")
     if facts["code_installed"] == facts.get("code_recorded"):
@@ -132,7 +220,7 @@ def _installed_code(node: str) -> str:
 
 def _named(report: RecordReport, name: str) -> Change:
     if report.record is None:
-        raise OperationError("this cluster has no record yet: see `comitia record adopt --help`")
+        raise OperationError(NO_RECORD)
     for each in report.proposals:
         if each.change is not None and each.change.name == name:
             return each.change
@@ -141,20 +229,18 @@ def _named(report: RecordReport, name: str) -> Change:
     raise OperationError(f"no open proposal has the name {name}: see `comitia record show`")
 
 
-def _participants(
-    certificates: Mapping[NodeId, bytes], addresses: Mapping[NodeId, str]
-) -> tuple[Participant, ...]:
-    return tuple(
-        Participant(id, public_in(der), der, addresses.get(id, ""))
-        for id, der in sorted(certificates.items())
-    )
-
-
 def _decide(node: str, keys: Path, decision: Decision) -> RecordReport:
     answer = _ask(node)
-    keyring = _keyring(keys, answer.replica)
-    signed = SignedDecision.of(msgspec.msgpack.encode(decision), answer.challenge, keyring)
-    request_change(node, "/record", msgspec.to_builtins(signed))
+    # During a renewal, the replica may run with either key.
+    own = _keyring(keys, answer.replica).usable_keys()
+    for key in own:
+        signed = SignedDecision.of(msgspec.msgpack.encode(decision), answer.challenge, key.seed)
+        try:
+            request_change(node, "/record", msgspec.to_builtins(signed))
+            break
+        except ChangeRejected as rejection:
+            if WRONG_KEY not in str(rejection) or key == own[-1]:
+                raise
     return read_record(node)
 
 

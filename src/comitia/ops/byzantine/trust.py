@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from comitia.clients.admin import credentials
 from comitia.node.admin.attestation import SignedStatement, signed_bytes
-from comitia.node.tls.keyring import MEMBERS, Keyring, KeysError, replica_keys
+from comitia.node.tls.key_history import KeyHistory
+from comitia.node.tls.keyring import Keyring, KeysError, history_in, members_file, replica_keys
 from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.errors import OperationError
 
@@ -33,12 +34,16 @@ class Trust:
     """The name that the cluster must have, if the operator has given one."""
     ports: PeerPorts | None = None
     """The way to the replicas' peer ports, if the operator has given a client.toml."""
+    history: KeyHistory | None = None
+    """The earlier keys, which count only for receipts and backups of their time."""
+    file: Path | None = None
+    """The members.pem, if the keys come from one."""
 
     @classmethod
     def of_keys(cls, directory: Path) -> Trust:
         """Trust all replicas in the `members.pem` of `directory`.  Raises KeysError."""
-        path = directory if directory.is_file() else directory / MEMBERS
-        return cls(replica_keys(path), f"in {path}")
+        path = members_file(directory)
+        return cls(replica_keys(path), f"in {path}", history=history_in(path), file=path)
 
     @classmethod
     def of_client_file(cls, path: Path) -> Trust:
@@ -60,7 +65,8 @@ class Trust:
         addresses = {id: at for id, at in members.items() if id not in missing}
         replicas = [f"n{id}" for id in dict.fromkeys([*addresses, *known.keys])]
         key = _first_key(Path(file.keys), [*replicas, *file.clients])
-        return cls(keys, known.source, file.cluster, PeerPorts(file.cluster, addresses, key))
+        ports = PeerPorts(file.cluster, addresses, key)
+        return replace(known, keys=keys, cluster=file.cluster, ports=ports)
 
     @property
     def needed(self) -> int:

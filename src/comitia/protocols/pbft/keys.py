@@ -102,6 +102,8 @@ class Ed25519(Record):
     """The private key: 32 random bytes, known only to this replica."""
     public: tuple[tuple[NodeId, bytes], ...]
     """The public keys of all replicas."""
+    seeds: tuple[bytes, ...] = ()
+    """During a renewal, all private keys of this replica: it signs with the one in `public`."""
 
     @classmethod
     def of(cls, seed: bytes, public: Mapping[NodeId, bytes]) -> Ed25519:
@@ -118,7 +120,9 @@ class Ed25519(Record):
         return public is not None and _is_signed(public, _digest(statement), signature)
 
     def knowing(self, public: Iterable[tuple[NodeId, bytes]]) -> Ed25519:
-        return replace(self, public=_merge_keys(self.public, public))
+        merged = _merge_keys(self.public, public)
+        in_force = (seed for seed in self.seeds for _, key in merged if key == public_key(seed))
+        return replace(self, seed=next(in_force, self.seed), public=merged)
 
     def public_of(self, member: NodeId) -> bytes | None:
         return next((key for id, key in self.public if id == member), None)

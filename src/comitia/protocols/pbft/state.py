@@ -28,7 +28,7 @@ from comitia.kernel import (
     replace,
 )
 from comitia.kernel.request import MARKER_PREFIX
-from comitia.protocols.pbft.keys import Keys, signed, statement
+from comitia.protocols.pbft.keys import Ed25519, Keys, signed, statement
 from comitia.protocols.pbft.messages import (
     ALWAYS_SIGNED,
     Attestation,
@@ -451,6 +451,18 @@ class State(Replica):
         ]
         self.initial_keys = self.initial_keys.knowing(new_keys)
         self.keys = self.keys.knowing(new_keys)
+
+    def hold_private_keys(self, seeds: tuple[bytes, ...]) -> None:
+        """Sign with whichever of `seeds` the configuration names, now and after later changes."""
+        initial, keys = self.initial_keys, self.keys
+        if not isinstance(initial, Ed25519) or not isinstance(keys, Ed25519):
+            return
+        self.initial_keys = replace(initial, seeds=seeds)
+        self.keys = replace(keys, seeds=seeds).knowing(())
+        if self.keys.seed != keys.seed:  # nobody would order what the retired key has signed
+            self.waiting = Map(
+                {key: each for key, each in self.waiting.items() if key[0] != self.id}
+            )
 
     def is_current(self, view: int) -> bool:
         """Is `view` in the range of view numbers that belongs to the current configuration?

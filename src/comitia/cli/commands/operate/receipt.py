@@ -33,7 +33,7 @@ def command(file: Path, cluster: str | None, kind: str | None, output: str) -> N
     """
     import msgspec
 
-    from comitia.bft.receipts import InvalidReceipt, verify_receipt
+    from comitia.bft.receipts import InvalidReceipt, check_receipt
     from comitia.cli.support.object_loader import load_object
     from comitia.ops.byzantine.trust import configured
 
@@ -43,7 +43,9 @@ def command(file: Path, cluster: str | None, kind: str | None, output: str) -> N
     if not isinstance(known, type | None):
         raise click.UsageError(f"--object {kind} is no class")
     try:
-        receipt = verify_receipt(file, trust.keys, cluster or trust.cluster, known)
+        receipt = check_receipt(
+            file.read_bytes(), trust.keys, trust.history, cluster or trust.cluster, known
+        )
     except InvalidReceipt as error:
         raise click.ClickException(f"{file}: {error}") from error
     except OSError as error:
@@ -60,6 +62,7 @@ def command(file: Path, cluster: str | None, kind: str | None, output: str) -> N
             "outcome": ending,
             "result": result,
             "signers": receipt.signers,
+            "retired_signers": receipt.retired_signers,
         }
         click.echo(msgspec.json.encode(report))
         return
@@ -68,6 +71,10 @@ def command(file: Path, cluster: str | None, kind: str | None, output: str) -> N
     click.echo(f"  it {'was refused:' if ending == 'refused' else ending} {result}")
     click.echo(f"  cluster {receipt.cluster}, slot {receipt.slot}, at {time}")
     click.echo(f"  signed by {', '.join(receipt.signers)}, according to the keys {trust.source}")
+    if receipt.retired_signers:
+        click.echo(
+            f"  the keys of {', '.join(receipt.retired_signers)} were retired after that slot"
+        )
 
 
 def _describe(receipt: Receipt) -> tuple[str, str, str]:

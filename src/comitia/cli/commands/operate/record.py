@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.node_options import (
     HTTP_PORT,
     NODES_VARIABLE,
@@ -19,6 +21,8 @@ from comitia.cli.support.node_options import (
 
 if TYPE_CHECKING:
     from comitia.bft.record_report import RecordReport
+
+TAKEN_EFFECT = "the change has taken effect"
 
 
 def _one_node(context: click.Context, option: click.Parameter, value: str) -> str:
@@ -118,6 +122,13 @@ def adopt(node: str, keys: Path) -> None:
     help="Add or renew the keys in this output of `comitia keys export` that the record lacks.",
 )
 @click.option(
+    "--renewed",
+    multiple=True,
+    type=_id,
+    metavar="NAME",
+    help="Accept a new key for this member or client.",
+)
+@click.option(
     "--address",
     "places",
     multiple=True,
@@ -141,6 +152,8 @@ def adopt(node: str, keys: Path) -> None:
     metavar="NAME",
     help="Dismiss the evidence against this replica.",
 )
+@click.option("--dry-run", is_flag=True, help="Only show the plan, and try new code.")
+@yes_option
 @_own_node
 @_keys_option
 def approve(
@@ -150,23 +163,37 @@ def approve(
     remove: tuple[int, ...],
     code: str,
     dismiss: tuple[int, ...],
+    renewed: tuple[int, ...],
+    dry_run: bool,
+    yes: bool,
     node: str,
     keys: Path,
 ) -> None:
     """Approve an open PROPOSAL, or the change in the options.
 
+    The command first shows what the change does, and on a terminal it asks whether to go on.
+    It replaces a client's key only with --renewed, and so a replica's beside a newcomer's keys.
+
     Owners who give the same options approve the same proposal.  The approval stays until it is
     withdrawn, or until the replicas or one of the entries concerned change.
     """
-    from comitia.ops.byzantine.record import approve, change_for
+    from comitia.clients.untrusted import printable
+    from comitia.ops.byzantine.record import approve_plan, change_for, plan
 
     if bool(proposal) == any((add, places, remove, code, dismiss)):
         raise click.UsageError("give either the name of a proposal, or the options of a change")
     change = proposal or change_for(node, add, dict(places), remove, code, dismiss)
-    _print(report := approve(node, keys, change))
-    name = change if isinstance(change, str) else change.name
-    if report.record is not None and report.record.last_change == name:
-        click.echo("the change has taken effect")
+    if (planned := plan(node, change, renewed)) is None:
+        click.echo(TAKEN_EFFECT)
+        return
+    click.echo(f"plan: approve {planned.change.name}")
+    click.echo("\n".join(f"  {printable(line)}" for line in planned.lines))
+    if dry_run:
+        return
+    confirm(yes or not sys.stdout.isatty(), harmless=True)  # a script may read the output
+    _print(report := approve_plan(node, keys, planned))
+    if report.record is not None and report.record.last_change == planned.change.name:
+        click.echo(TAKEN_EFFECT)
 
 
 @command.command(epilog="Example: comitia record withdraw 5f0c...e1 --keys keys")

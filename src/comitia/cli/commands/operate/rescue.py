@@ -68,6 +68,7 @@ def command(
     Stop the nodes first; their data stay unchanged.  Name every directory that you have, because
     each may hold acknowledged writes that the others lack.
     """
+    from comitia.node.storage.object_record import recorded_object
     from comitia.ops.rescue.surviving_data import read_surviving_data
     from comitia.ops.restore import check_empty, new_cluster, with_old_replicas
 
@@ -87,4 +88,4 @@ def command(
         print_plan(new, old, lost=True, had_record=bool(header and header.record))
         confirm(yes)
         surviving.rebuild(new)
-    print_next_steps(new)
+    print_next_steps(new, object_class or recorded_object(folders[0]))

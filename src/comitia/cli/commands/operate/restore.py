@@ -115,4 +115,4 @@ def command(
         made = {"cluster": new.name, "protocol": chosen.name, "data": str(data)}
         print_summary(summary, output, made=made)
     else:
-        print_next_steps(new)
+        print_next_steps(new, "MODULE:CLASS" if summary.has_object else "")

@@ -49,11 +49,13 @@ def generate(directory: Path, names: tuple[str, ...]) -> None:
 @click.argument("directory", type=click.Path(path_type=Path))
 @click.argument("names", nargs=-1, required=True)
 def renew(directory: Path, names: tuple[str, ...]) -> None:
-    """Replace keys that may have been stolen.
+    """Make new keys for NAMES, in place of those that may have been stolen.
 
-    Afterwards, copy members.pem to every machine, start the member with its new key and an empty
-    data directory, and make the others accept that key with `comitia members recover NODE`.  In a
-    cluster with a record, the owners approve the new key with `comitia record approve` instead.
+    Send the owners the output of `comitia keys export`.  Replicas and clients keep their earlier
+    keys until `comitia record approve` has taken effect, and then change over without a restart.
+
+    Without a record, copy members.pem to every machine, start the member with an empty data
+    directory, and make the others accept its new key with `comitia members recover NODE`.
     """
     from comitia.node.tls.keyring import MEMBERS, KeysError, generate, name_of, number_of
 
@@ -66,11 +68,13 @@ def renew(directory: Path, names: tuple[str, ...]) -> None:
     for id in made:
         click.echo(f"{directory / name_of(id)}.pem  private: for its machine alone")
     click.echo(f"{directory / MEMBERS}  public: the same on every machine")
-    if clients := ", ".join(name_of(id) for id in made if id < 0):
-        click.echo(
-            f"replicas keep the old key of {clients} until their owners approve the new one with "
-            "`comitia record approve`; without a record, restart one after the other"
-        )
+    flags = "".join(f" --renewed {name_of(id)}" for id in made if id < 0)
+    click.echo(
+        f"the earlier keys stay in force until the owners approve: send them the output of "
+        f"`comitia keys export {directory}`, for `comitia record approve --add FILE{flags}`"
+    )
+    if flags:
+        click.echo("without a record, restart one replica after the other with this members.pem")
 
 
 @command.command(epilog="Example: comitia keys export keys > bank.pem")
@@ -117,7 +121,8 @@ def import_(directory: Path, files: tuple[Path, ...], renewed: tuple[str, ...]) 
 @output_option
 def show(directory: Path, output: str) -> None:
     """Print the public keys in DIRECTORY."""
-    from comitia.node.tls.keyring import MEMBERS, KeysError, certificates_in, name_of, public_in
+    from comitia.node.tls.keyring import MEMBERS, KeysError, certificates_in, name_of
+    from comitia.node.tls.self_signed import public_in
 
     try:
         found = certificates_in(directory / MEMBERS)

@@ -96,6 +96,10 @@ class StopRequested(Exception):
     help="Encrypt all connections, with the certificates of `comitia tls init DIRECTORY`.",
 )  # fmt: skip
 @click.option(
+    "--keys", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="DIRECTORY",
+    help="PBFT: the private keys of all replicas and of c1.  [default: keys in --data]",
+)  # fmt: skip
+@click.option(
     "--password-file", metavar="FILE", envvar="COMITIA_PASSWORD_FILE",
     help="The file with the password that clients need; or set COMITIA_PASSWORD.",
 )  # fmt: skip
@@ -115,6 +119,7 @@ def command(
     byzantine: str,
     password_file: str | None,
     zones: str = "",
+    keys: Path | None = None,
 ) -> None:
     """Run a cluster on this machine until Ctrl-C.
 
@@ -144,6 +149,10 @@ def command(
     replicated_class(settings["object"], served, is_new=not (Path(data) / "n1").exists())
     if tls is not None:
         settings["tls"] = str(tls)
+    if keys is not None:
+        if served.keys is None:
+            raise click.UsageError(f"--keys: the members of {served.name} sign nothing")
+        settings["keys"] = str(keys.absolute())
     if password_file is not None:
         settings["password_file"] = password_file
     cluster = prepare_cluster(
