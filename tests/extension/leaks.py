@@ -67,6 +67,7 @@ def main(rounds: int) -> None:
             join(replies, 2), join([[b"v", None], OK, 10**12], 3), join([1 << 70], 2)
             assert native.misses([None, OK, b"v", 10**12]) == 1 and native.misses([[]]) is None
             assert commands.names() and commands.last and commands == [*commands[:-1], commands[-1]]
+            assert commands.has_argument_in({commands[-1][-1]}) > commands.has_argument_in(set())
             assert packed([*portion, [b"PING"]]) is None
             assert decode_batch(encode_batch(Batch(1, 1, 1, 1, 1, portion))[:-1]) is None
             with suppress(KeyError):

@@ -45,10 +45,8 @@ class Packed(Sequence[list[bytes]]):
         Commands without a fast path are passed to `otherwise`, in order.
         """
 
-    def has_deadline_by(
-        self, deadlines: dict[int, Any], hashes: dict[bytes, int], time_ms: int, /
-    ) -> bool:
-        """Return whether `Keyspace.has_deadline_by` holds for any argument of any command."""
+    def has_argument_in(self, words: set[bytes], /) -> bool:
+        """Return whether any argument of any command is one of `words`."""
 
     def __iadd__(self, more: Iterable[Sequence[bytes]], /) -> Self | list[Sequence[bytes]]:
         """Append in place if `more` is packed too; otherwise return a list of all commands."""

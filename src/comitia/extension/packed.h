@@ -296,39 +296,21 @@ static PyObject *packed_execute(PyObject *object, PyObject *args)
     return run.replies;
 }
 
-static bool is_reached(PyObject *deadline, PyObject *time_ms)
-{
-    return deadline && PyObject_RichCompareBool(deadline, time_ms, Py_LE);
-}
-
-/* Like `Keyspace.has_deadline_by`, for every argument of every command. */
-static PyObject *packed_has_deadline_by(PyObject *object, PyObject *args)
+static PyObject *packed_has_argument_in(PyObject *object, PyObject *set)
 {
     Packed *self = (Packed *)object;
-    Keyspace db = {0};
-    PyObject *hashes;
-    if (!PyArg_ParseTuple(args, "O!O!O!", &PyDict_Type, &db.deadlines, &PyDict_Type, &hashes,
-                          &PyLong_Type, &db.time_ms))
-        return NULL;
-    for (size_t place = 0; place < self->count; place++) {
+    int found = 0;
+    for (size_t place = 0; !found && place < self->count; place++) {
         Reader in;
         size_t words = open_command(self, place, &in);
         next_word(&in);
-        while (--words) {
-            Key key;
-            if (!make_key(next_word(&in), &key))
-                return NULL;
-            bool found = is_reached(deadline_of(&db, &key), db.time_ms)
-                         || (PyDict_GET_SIZE(hashes)
-                             && is_reached(PyDict_GetItem(hashes, key.bytes), db.time_ms));
-            Py_DECREF(key.bytes);
-            if (PyErr_Occurred())
-                return NULL;
-            if (found)
-                Py_RETURN_TRUE;
+        while (!found && --words) {
+            PyObject *word = bytes_of(next_word(&in));
+            found = word ? PySet_Contains(set, word) : -1;
+            Py_XDECREF(word);
         }
     }
-    Py_RETURN_FALSE;
+    return found < 0 ? NULL : PyBool_FromLong(found);
 }
 
 static PyTypeObject PackedType = {
@@ -346,7 +328,7 @@ static PyTypeObject PackedType = {
         {"encoded", packed_encoded, METH_NOARGS, NULL},
         {"inner", packed_inner, METH_NOARGS, NULL},
         {"execute", packed_execute, METH_VARARGS, NULL},
-        {"has_deadline_by", packed_has_deadline_by, METH_VARARGS, NULL},
+        {"has_argument_in", packed_has_argument_in, METH_O, NULL},
         {0}},
     .tp_getset = (PyGetSetDef[]){
         {"writes", packed_writes, NULL, NULL, NULL},

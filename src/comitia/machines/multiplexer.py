@@ -309,6 +309,8 @@ class Multiplexer(FileOwner):
 
     def due_for(self, commands: Sequence[Command], now_ms: Millis) -> bool:
         """See `ReadClassifier`: each machine judges its own share of `commands`."""
+        if not self.due(now_ms):
+            return False
         runs = [(b"", commands)] if self._all_for_primary(commands) else self._runs(commands)
         for name, run in runs:
             try:

@@ -99,10 +99,8 @@ class ReadClassifier(Protocol):
 
 def is_due_for(machine: StateMachine, commands: Sequence[Command], now_ms: Millis) -> bool:
     """Return whether the reads `commands` must go through the log, lest they see expired items."""
-    if not machine.due(now_ms):
-        return False
     due_for = getattr(machine, "due_for", None)  # `isinstance` takes microseconds for a protocol
-    return due_for is None or bool(due_for(commands, now_ms))
+    return machine.due(now_ms) if due_for is None else bool(due_for(commands, now_ms))
 
 
 @runtime_checkable

@@ -8,7 +8,7 @@ import pytest
 from stores import redis_on_disk
 
 from comitia.machines.cluster_state import LEVEL
-from comitia.machines.redis import Redis, databases
+from comitia.machines.redis import Redis, databases, stored_deadlines
 from comitia.machines.redis.commands import DATA
 from comitia.machines.state_machine import is_due_for
 
@@ -25,9 +25,14 @@ def words(text: str) -> list[list[bytes]]:
     return [[word.encode() for word in shlex.split(each)] for each in text.split("|")]
 
 
-@pytest.fixture(params=["memory", "disk"])
-def machine(request: pytest.FixtureRequest) -> Redis:
-    return Redis(LEVEL) if request.param == "memory" else redis_on_disk()
+@pytest.fixture(params=["memory", "disk", "memory, many keys", "disk, many keys"])
+def machine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Redis:
+    """With many keys, the machine has no list of those that are due."""
+    if request.param == "memory, many keys":
+        monkeypatch.setattr(databases, "MAX_DUE_KEYS", 1)
+    elif request.param == "disk, many keys":
+        monkeypatch.setattr(stored_deadlines, "WINDOW", 1)
+    return Redis(LEVEL) if "memory" in request.param else redis_on_disk()
 
 
 def test_a_read_that_can_see_what_is_due_needs_the_log(machine: Redis) -> None:
@@ -55,6 +60,18 @@ def test_other_reads_do_not_and_get_the_same_reply_as_through_the_log(machine: R
     """)
     assert [args for args in reads if is_due_for(machine, [args], NOW_MS)] == []
     assert machine.read(reads, NOW_MS) == machine.apply(reads, NOW_MS)
+
+
+def test_the_answer_follows_the_time_and_each_batch(machine: Redis) -> None:
+    machine.apply(words("SET a v PX 100 | SET b v PX 150 | SET c v"))
+    reads = words("GET a | GET b | GET c")
+
+    def due(now_ms: int) -> list[bool]:
+        return [is_due_for(machine, [args], now_ms) for args in reads]
+
+    assert [due(99), due(100), due(150)] == [[False] * 3, [True, False, False], [True, True, False]]
+    machine.apply(words("PERSIST a | PEXPIRE c 1"))
+    assert due(150) == [False, True, True]
 
 
 def test_what_a_batch_has_hidden_but_not_yet_removed_needs_no_further_batch(

@@ -45,6 +45,10 @@ _COORDINATION = COUNT + 3
 """The pseudo-database number under which a snapshot stores the lock state, after the scripts."""
 REMOVALS = 500
 """The most expired keys and fields that one batch removes, which bounds the time of a batch."""
+DUE_AHEAD_MS = 10
+"""A result of `Databases.due_keys` covers this much of the future, so that it can be reused."""
+MAX_DUE_KEYS = 2000
+"""`Databases.due_keys` lists at most this many keys of a database, and as many hashes."""
 FORMATS = ("comitia redis 1", "comitia redis 2")
 """The snapshot formats: the first is written at feature level 0, which the first release reads."""
 
@@ -146,6 +150,8 @@ class Databases:
         """Counts the replies to the current batch: see `reply_limit.py`."""
         self.is_logged = True
         """Whether all members execute the current batch, and keep its replies in a session."""
+        self._due_keys: set[bytes] | None = None
+        self._due_keys_ms = -1  # up to when they are complete; a batch resets this
         self._used: dict[int, Keyspace] = {}  # ordered by number, on all members
 
     def __getitem__(self, number: int) -> Keyspace:
@@ -173,6 +179,7 @@ class Databases:
         self.rng, self.loaded_spot = self._replicated_rng, 0
         self.rng.time_ms = self.cluster.time_ms
         self.reply_budget, self.is_logged = ReplyBudget(), True
+        self._due_keys_ms = -1
         most = REMOVALS
         for db in self._used.values():
             most -= db.advance(self.cluster.time_ms, most)
@@ -199,6 +206,17 @@ class Databases:
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key or field, in ms; infinity if there is none."""
         return min([db.next_deadline() for db in self._used.values()], default=math.inf)
+
+    def due_keys(self, now_ms: int) -> set[bytes] | None:
+        """Return a set with every key, of any database, that expires or loses a field by `now_ms`.
+
+        It may have further keys.  None stands for too many to list.
+        """
+        if now_ms > self._due_keys_ms:
+            until_ms = self._due_keys_ms = now_ms + DUE_AHEAD_MS
+            found = [db.keys_due_by(until_ms, MAX_DUE_KEYS) for db in self._used.values()]
+            self._due_keys = None if None in found else {*chain(*filter(None, found))}
+        return self._due_keys
 
     def raise_to(self, level: int) -> None:
         """Increase the cluster's feature level, which enables newer commands, to `level`.

@@ -8,17 +8,24 @@ read of other keys has the same reply before and after that batch, so it need no
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
+from operator import itemgetter
 from typing import Final
 
+from comitia.extension import Packed
 from comitia.machines.redis.command_spec import Command
-from comitia.machines.redis.commands import DATA, ONE_KEY
-from comitia.machines.redis.databases import split_database
+from comitia.machines.redis.commands import DATA
+from comitia.machines.redis.databases import split_database, without_database
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.redis.types.hashes import Hash
 
 Args = Sequence[bytes]
 
+_WITH_KEYS: Final = frozenset(
+    name for name, each in DATA.quick().items() if each.keys[0] and each.find is None
+)
+"""Commands that see no keys except those among their words."""
 _FIRST_FIELD: Final = {
     **dict.fromkeys(("HGET", "HMGET", "HEXISTS", "HSTRLEN"), 2),
     **dict.fromkeys(("HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"), 4),
@@ -28,18 +35,27 @@ _FIRST_FIELD: Final = {
 
 def sees_due(db: Keyspace, commands: Sequence[Args], now_ms: int) -> bool:
     """Return whether any of the reads `commands`, by default in `db`, could see what is due."""
-    if db.rules_out_due(commands, now_ms):
-        return False
-    for command in commands:
-        if command[0] in ONE_KEY:
-            selected, args = db, command
-        else:
-            selected, args = split_database(db, without_restrictions(command))
-        if args[0] in ONE_KEY and len(args) > 1 and not selected.has_deadline_by(args[1], now_ms):
-            continue  # the usual case
-        if _command_sees_due(selected, args, now_ms):
-            return True
-    return False
+    keys = db.databases.due_keys(now_ms)
+    if keys is not None:  # a shortcut, which usually leaves no command to examine
+        if not keys or _avoid(commands, keys):
+            return False
+        commands = [
+            args
+            for args in commands
+            if without_database(args)[0] not in _WITH_KEYS or not keys.isdisjoint(args)
+        ]
+    return any(
+        _command_sees_due(*split_database(db, without_restrictions(args)), now_ms)
+        for args in commands
+    )
+
+
+def _avoid(commands: Sequence[Args], keys: set[bytes]) -> bool:
+    """Return whether all `commands` are plain, and have none of `keys` among their words."""
+    if type(commands) is Packed:
+        return _WITH_KEYS.issuperset(commands.names()) and not commands.has_argument_in(keys)
+    names = map(itemgetter(0), commands)
+    return _WITH_KEYS.issuperset(names) and keys.isdisjoint(chain.from_iterable(commands))
 
 
 def _command_sees_due(db: Keyspace, args: Args, now_ms: int) -> bool:
@@ -65,12 +81,10 @@ def _has_patterns(command: Command, args: Args) -> bool:
 
 def _is_due(db: Keyspace, key: bytes, fields: Args | None, now_ms: int) -> bool:
     """Return whether `key` is due, or one of its `fields`; None stands for all of them."""
-    if not db.has_deadline_by(key, now_ms):
-        return False
     if (deadline_ms := db.deadline(key)) is not None and deadline_ms <= now_ms:
         return not db.passed(deadline_ms)
     value = db.value(key)
-    if not isinstance(value, Hash):
+    if not isinstance(value, Hash) or value.deadlines is None:
         return False
     if fields is not None:
         return any(db.time_ms < (value.deadline(name) or 0) <= now_ms for name in fields)

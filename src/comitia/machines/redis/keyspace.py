@@ -293,12 +293,11 @@ class Keyspace(ABC):
         """Return the earliest deadline of any key or field, in ms; infinity if there is none."""
 
     @abstractmethod
-    def has_deadline_by(self, key: bytes, time_ms: int) -> bool:
-        """Return whether `key`, or one of its fields, has a deadline up to `time_ms`."""
+    def keys_due_by(self, time_ms: int, most: int) -> list[bytes] | None:
+        """Return the keys that expire, or lose a field, by `time_ms`; this reads no disk.
 
-    def rules_out_due(self, commands: Sequence[Sequence[bytes]], time_ms: int) -> bool:
-        """Return whether a fast path finds no deadline up to `time_ms` for `commands`."""
-        return False
+        Return None instead if there may be more than `most` of either kind.
+        """
 
     def remove_expired_fields(self, most: int) -> int:
         """Remove up to `most` expired fields of hashes, and return their number.

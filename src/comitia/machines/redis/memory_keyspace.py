@@ -14,7 +14,6 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 from zlib import crc32
 
-from comitia.extension import Packed
 from comitia.machines.contents import ContentQuery, Contents
 from comitia.machines.copy_on_write import CopyOnWrite
 from comitia.machines.redis import lazy_free, snapshot_chunks
@@ -28,6 +27,7 @@ from comitia.machines.redis.types.value_base import Container, Value, memory_of
 from comitia.machines.snapshot_chunks import as_chunk
 
 if TYPE_CHECKING:
+    from comitia.extension import Packed
     from comitia.machines.redis.databases import Databases
     from comitia.machines.reply import Reply
 
@@ -259,17 +259,10 @@ class MemoryKeyspace(Keyspace):
         first_ms = self._by_deadline.earliest()
         return min(first_ms, self._hashes.queue.earliest()) if self._hashes else first_ms
 
-    def has_deadline_by(self, key: bytes, time_ms: int) -> bool:
-        deadlines = self._deadlines.get(crc32(key) & _MASK, _NONE)
-        if key in deadlines and deadlines[key] <= time_ms:
-            return True
-        return key in self._hashes and self._hashes[key] <= time_ms
-
-    def rules_out_due(self, commands: Sequence[Sequence[bytes]], time_ms: int) -> bool:
-        """The C extension packs only commands whose keys are among their arguments."""
-        return type(commands) is Packed and not commands.has_deadline_by(
-            self._deadlines, self._hashes, time_ms
-        )
+    def keys_due_by(self, time_ms: int, most: int) -> list[bytes] | None:
+        keys = [*islice(self._by_deadline.keys(time_ms), most + 1)]
+        hashes = [*islice(self._hashes.queue.keys(time_ms), most + 1)]
+        return None if max(len(keys), len(hashes)) > most else keys + hashes
 
     def _hashes_due(self, most: int) -> list[bytes]:
         return list(islice(self._hashes.queue.keys(self.time_ms), most))

@@ -14,7 +14,7 @@ from typing import Final, cast
 from comitia.machines.file_owner import Loading
 from comitia.machines.redis import command_spec, eviction, scan_arguments
 from comitia.machines.redis.arguments import CommandError, database, integer
-from comitia.machines.redis.commands import DATA, ONE_KEY
+from comitia.machines.redis.commands import DATA
 from comitia.machines.redis.commands.sort import SortOptions
 from comitia.machines.redis.databases import Databases, split_database
 from comitia.machines.redis.store_layout import address_of
@@ -24,7 +24,11 @@ from comitia.machines.redis.value_cache import ENTRY_BYTES, PREFETCH_BYTES, Valu
 from comitia.machines.state_machine import Command
 from comitia.machines.store import ReadAhead
 
-_ONE_KEY: Final = ONE_KEY - {b"MOVE", b"move"}
+_ONE_KEY: Final = frozenset(
+    name
+    for name, command in DATA.quick().items()
+    if command.keys == (1, 1, 1) and command.find is None and command.name != "MOVE"
+)
 SORT_WORDS = 256
 """A longer SORT is not planned: its options are slow to parse, and nothing interrupts a plan."""
 _SCANS: Final = frozenset((b"KEYS", b"SCAN", b"RANDOMKEY", b"VICTIMS"))

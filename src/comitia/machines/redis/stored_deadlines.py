@@ -67,6 +67,13 @@ class StoredDeadlines:
             raise FileDamaged("the store of Redis keys lacks a deadline in its index")
         return [key for deadline, key in self._queue[:most] if deadline <= time_ms]
 
+    def known_due(self, time_ms: int, most: int) -> list[bytes] | None:
+        """Like `due`, without the disk; None if the result might lack some keys."""
+        count = self._queue.bisect_left((time_ms + 1, b""))
+        if count > most or self._horizon_before(time_ms, len(self._queue) + 1):
+            return None
+        return [key for _, key in self._queue[:count]]
+
     def _horizon_before(self, time_ms: int, most: int) -> tuple[int, bytes] | None:
         """Return the horizon, if some of the first `most` keys that are due may lie beyond it."""
         horizon = self._horizon

@@ -274,11 +274,9 @@ class StoredKeyspace(Keyspace):
         """It reads nothing, so it may be too early; an `advance` to that time corrects it."""
         return min(self._keys.earliest(), self._hashes.earliest())
 
-    def has_deadline_by(self, key: bytes, time_ms: int) -> bool:
-        entry = self._cache.entry(address_of(self.prefix, key))
-        if entry.deadline is not None and entry.deadline <= time_ms:
-            return True
-        return entry.field_deadline is not None and entry.field_deadline <= time_ms
+    def keys_due_by(self, time_ms: int, most: int) -> list[bytes] | None:
+        keys, hashes = (each.known_due(time_ms, most) for each in (self._keys, self._hashes))
+        return None if keys is None or hashes is None else keys + hashes
 
     def _due(self, deadlines: StoredDeadlines, most: int) -> list[bytes]:
         if deadlines.earliest() > self.time_ms:

@@ -31,10 +31,6 @@ DATA.wrap(with_element_limit)
 DATA.wrap(with_call_stats)
 KNOWN = [DATA.known_at(max(level, 1)) for level in range(LEVEL + 1)]
 """The commands by feature level.  At level 0, those of level 1 are known, but refused."""
-ONE_KEY = frozenset(
-    name for name, each in DATA.quick().items() if each.keys == (1, 1, 1) and each.find is None
-)
-"""The names, in upper and in lower case, of the commands whose only key is their first argument."""
 
 
 def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
