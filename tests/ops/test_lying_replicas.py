@@ -210,6 +210,23 @@ def test_two_accusers_convict_a_replica(replicas):
     assert "n1   FAULTY" in replicas.run("status")
 
 
+def test_a_split_needs_two_witnesses_and_convicts_nobody(replicas):
+    replicas.claim(1, diagnosis="correct replicas differ")
+    assert "HEALTHY" in (status := replicas.run("status")) and "differ" not in status
+    replicas.claim(2, diagnosis="correct replicas differ")
+    assert "DEGRADED" in (status := replicas.run("status")) and "FAULTY" not in status
+    assert "correct replicas differ" in status
+
+
+def test_the_status_advises_no_approval_of_code_that_all_its_holders_find_unfit(replicas):
+    facts = {"code": "old", "code_recorded": "old", "code_installed": "new"}
+    replicas.claim(*IDS, facts=facts)
+    replicas.claim(1, facts=facts | {"code_problem": "the code new is unfit"})
+    assert "record approve --code new" in replicas.run("status")
+    replicas.claim(*IDS, facts=facts | {"code_problem": "the code new is unfit"})
+    assert "is unfit" in (status := replicas.run("status")) and "record approve" not in status
+
+
 @pytest.mark.parametrize("signer", [1, 3])
 def test_a_single_accuser_needs_a_genuine_proof(replicas, signer):
     votes = [

@@ -226,7 +226,7 @@ class ObjectService(ReplicaService):
     def _log_set(self) -> None:
         warning = self._object.set_warning
         if warning and not self._has_logged_set:
-            log.warning(f"this replica's results are not compared: {warning}")
+            log.warning(f"this replica's results are not compared, because {warning}")
         self._has_logged_set = bool(warning)
 
     def _stop_if_refused(self, now_ms: int) -> None:

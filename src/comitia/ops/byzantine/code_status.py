@@ -30,18 +30,20 @@ def code_notes(replicas: ReplicaStatuses) -> Iterator[str]:
         yield from _other_formats(replicas, in_force)
     if in_force and installed.keys() - {in_force}:
         yield f"the code in force is {in_force}"
+    problems = _by_fact(replicas.witnesses, "code_problem")
     for code, names in installed.items():
-        if in_force and code != in_force:
+        objectors = {name for problem in problems if code in problem for name in problems[problem]}
+        if in_force and code != in_force and not objectors.issuperset(names):
             step = "it takes effect when all replicas have it"
             if recorded:
                 step = f"to approve it: comitia record approve --code {code} --keys DIRECTORY"
             yield f"{', '.join(names)}: other code is installed, {code}; {step}"
     if in_force and recorded and in_force != recorded:
         yield f"the record names the code {recorded}, but {in_force} is still in force"
-    for problem, names in _by_fact(replicas.witnesses, "code_problem").items():
+    for problem, names in problems.items():
         yield f"{', '.join(names)}: {problem}"
     for warning, names in _by_fact(replicas.witnesses, "stored_set").items():
-        yield f"{', '.join(names)}: {warning}; until then, no false state or reply is proved"
+        yield f"{', '.join(names)}: results are not compared, because {warning}"
 
 
 def _other_formats(replicas: ReplicaStatuses, in_force: str) -> Iterator[str]:
