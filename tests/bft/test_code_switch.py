@@ -388,7 +388,8 @@ def test_a_replica_that_ran_out_of_stack_is_not_compared_until_it_is_certified(i
 def test_no_owner_adopts_a_record_without_the_code_that_later_owners_would_name(install):
     app = install(FIRST)
     service = ObjectService(SimpleRedis(), app.App, "index", 1000)
-    keeper = RecordKeeper(None, SimpleNamespace(record=None), SimpleNamespace(level=5), service)
+    host = SimpleNamespace(peers=SimpleNamespace(keyring=None))
+    keeper = RecordKeeper(host, SimpleNamespace(record=None), SimpleNamespace(level=5), service)
     adoption = encode(Decision(Change()))
     with pytest.raises(ValueError, match="not agreed on their code"):
         keeper.request_for(adoption)
