@@ -146,7 +146,7 @@ class RedisConnection(ClientState):
             self.closing = True
             self._write([Failure(f"ERR {self._requests.error}")])
         elif self.draining and self._is_silent and not self.has_open_work:
-            self.finish_after_input()
+            self._end_at_once()
         else:
             return False
         return True
@@ -492,6 +492,15 @@ class RedisConnection(ClientState):
             self.busy = False
         self.server.subscriptions.leave(self)  # its user may have lost the right to them
         super().finish()
+
+    def _end_at_once(self) -> None:
+        """Let the end of the stream follow the last reply closely, so that the client's next
+        command rarely crosses it.  TLS has no half-close, and lingering would keep it waiting.
+        """
+        if self._transport is not None and self._transport.can_write_eof():
+            self.finish_after_input()
+        else:
+            self.finish()
 
     def _flush_and_close(self) -> None:
         self._end_refusing()
