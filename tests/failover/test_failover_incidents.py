@@ -26,8 +26,8 @@ from comitia.sim.mutants import edited
 class Incident(Simulation):
     """Protected servers with the primary db1, whose clients write only when the test says so."""
 
-    def __init__(self, seed, count=3, mariadb=True):
-        super().__init__(seed, World.replicating(count, mariadb))
+    def __init__(self, seed, count=3, mariadb=True, truncates=False):
+        super().__init__(seed, World.replicating(count, mariadb, truncates))
         self.writes = MAX_WRITES
         self.wait(8)
 
@@ -60,7 +60,7 @@ class Incident(Simulation):
 
 
 def a_partition_heals_while_groups_of_commits_wait(seed):
-    run = Incident(seed)
+    run = Incident(seed, truncates=True)
     run.world = run.world.crowd("db1")
     run.change("db2", relay=run.world.server("db1").log)  # the acknowledgement is lost
     run.cut("db1", CONTROLLER, "db2", "db3")
@@ -238,6 +238,61 @@ def the_only_replica_has_a_gap_and_may_be_cloned(seed):
     run.write()
 
 
+def all_hosts_lose_power_while_the_replicas_lag(seed):
+    run = Incident(seed)
+    run.lagging.update(("db2", "db3"))
+    for _ in range(2):
+        run.write()
+        run.cut_power()
+        run.wait(10)
+    run.write()
+
+
+def all_hosts_lose_power_and_recovery_truncates(seed):
+    run = Incident(seed, truncates=True)
+    run.lagging.update(("db2", "db3"))
+    run.write()
+    run.cut_power()
+    run.wait(10)
+    run.change("db1", truncates=False)  # the administrator follows the warning too late
+    run.trouble("restart", "db1")
+    run.wait(10)
+    assert "comitia mysql promote" in run.planner().promotion_advice()
+
+
+def the_primary_dies_during_a_dump_on_a_replica(seed):
+    run = Incident(seed, mariadb=seed % 2 == 0)
+    run.change("db3", locked=True)
+    run.write()
+    run.wait(5)
+    run.world = run.world.write("db1")
+    run.world = run.world.receive("db3" if "db3" in run.topology.members else "db2")
+    run.kill("db1")
+    run.wait(12)
+    run.write()
+
+
+def a_replica_restarts_while_a_backup_locks_the_primary(seed):
+    run = Incident(seed, mariadb=False)
+    run.change("db1", backup=True)
+    run.world = run.world.write("db1").receive("db2")
+    run.trouble("restart", "db2")
+    run.wait(8)
+    run.kill("db1")
+    run.wait(8)
+    run.write()
+
+
+def a_replica_joins_the_ack_set_with_the_commits_that_wait(seed):
+    run = Incident(seed, mariadb=seed % 2 == 0)
+    run.lead(replace(run.policy, roles={"db3": "never-promote"}))
+    run.wait(5)
+    run.kill("db2")
+    run.world = run.world.write("db1").receive("db3")
+    run.wait(7)
+    assert run.world.acknowledged and run.topology.epoch == 1, "writes stop"
+
+
 LOST, STOP = "NoAcknowledgedWriteIsMissing", "writes stop"
 DEMOTES = Upkeep, "_demote", "found.waiting and found.truncates", "False"
 LEADER_FIRST = World, "execute", "killed._replace(acknowledged=self.acknowledged)", "killed"
@@ -247,6 +302,31 @@ LISTED_ONLY = """    from msgspec.structs import replace
     primary = replace(primary, admitted=admitted, streams=tuple(admitted))"""
 OWN_WRITES = "lacks its own writes"
 MUTANTS = [
+    (
+        a_replica_joins_the_ack_set_with_the_commits_that_wait,
+        STOP,
+        [(Upkeep, "_maintain_replicas", "self._acknowledge(primary)", "None")],
+    ),
+    (
+        all_hosts_lose_power_while_the_replicas_lag,
+        STOP,
+        [(Situation, "intact", "(kept or", "(False or")],
+    ),
+    (
+        all_hosts_lose_power_and_recovery_truncates,
+        LOST,
+        [(Situation, "intact", "self.topology.keeps_commits and", "")],
+    ),
+    (
+        the_primary_dies_during_a_dump_on_a_replica,
+        STOP,
+        [(AckSet, "_drawback", "if found.stalled", "if False")],
+    ),
+    (
+        a_replica_restarts_while_a_backup_locks_the_primary,
+        STOP,
+        [(Upkeep, "_maintain_replicas", "self._renew(member, primary)", "None")],
+    ),
     (
         a_large_transaction_delays_the_test_write,
         "AProgressingPrimaryStays",

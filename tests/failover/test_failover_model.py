@@ -32,6 +32,11 @@ def test_no_order_of_a_write_and_a_fault_loses_the_write(mariadb):
     check(mariadb, faults=1)
 
 
+@pytest.mark.heavy
+def test_no_fault_silently_loses_a_write_on_servers_whose_recovery_truncates():
+    check(True, faults=1, truncates=True)
+
+
 @KINDS
 def test_a_switch_or_a_false_suspicion_at_any_moment_loses_no_write(mariadb):
     check(mariadb, faults=0, requests=1)
@@ -69,7 +74,7 @@ def test_simulated_servers_lose_no_write_and_recover(seeds):
         outcome = simulate(seed)
         assert not outcome.failure, "\n".join((f"seed {seed}", *outcome.trace, outcome.failure))
         steps += outcome.counts["step promote"]
-    assert steps > seeds
+    assert steps >= seeds
 
 
 def test_one_seed_gives_one_run():
@@ -123,7 +128,7 @@ MUTANTS = [
     mutant(
         "a primary that has truncated its log testifies",
         *(Situation, "intact", "primary.crash <= self.topology.crash", "True"),
-        faults=2,
+        truncates=True,
     ),
     mutant(
         "a switch does not wait for the last writes",
@@ -149,7 +154,7 @@ def test_every_mutant_is_caught(broken, bounds):
 def test_an_old_primary_that_fetches_its_own_writes_without_acknowledging_skips_them():
     def skipped():
         policy = Policy(servers=("db1", "db2", "db3", "db4"))
-        world, topology = settle(World.replicating(4, True), Topology(), policy)
+        world, topology = settle(World.replicating(4, True, truncates=True), Topology(), policy)
         world = world.write("db1").receive("db2").kill("db1", unflushed=1)
         world, topology = settle(world, topology, policy)
         return settle(world.start("db1"), topology, policy)[0].server("db1").skipped

@@ -28,7 +28,7 @@ from comitia.system.ports import free_block, free_ports
 from comitia.torture.mysql.clients import Client, Writers
 
 UNPREPARED = {
-    "mariadb": "read_only=OFF\nskip_slave_start=0\ninit_rpl_role=MASTER\n"
+    "mariadb": "read_only=OFF\nskip_slave_start=0\nrelay_log_recovery=OFF\n"
     "sync_binlog=0\ngtid_strict_mode=OFF",
     "mysql": "super_read_only=OFF\nread_only=OFF\nskip_replica_start=OFF\nsync_binlog=0",
 }

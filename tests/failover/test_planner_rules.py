@@ -21,8 +21,8 @@ from comitia.failover.servers.inspection import foresee_takeover
 class Group:
     """Protected model servers with the primary db1, and their controller."""
 
-    def __init__(self, count=3, mariadb=True, **policy):
-        self.world = World.replicating(count, mariadb)
+    def __init__(self, count=3, mariadb=True, truncates=False, **policy):
+        self.world = World.replicating(count, mariadb, truncates)
         names = tuple(each.name for each in self.world.servers)
         self.policy = Policy(servers=names, **{"silence_ms": 0} | policy)
         self.topology = Topology()
@@ -313,15 +313,18 @@ def test_one_controller_alone_does_not_declare_the_primary_dead(group):
     assert "most controllers can" in group.planner(confirmed=False).plan().obstacle
 
 
-def test_an_isolated_primary_acknowledges_nothing_and_delays_no_step():
-    group = Group(hook=True)
+@pytest.mark.parametrize("truncates", [False, True])
+def test_an_isolated_primary_acknowledges_nothing_and_delays_no_step(truncates):
+    group = Group(hook=True, truncates=truncates)
     group.cut(["db1"], [CONTROLLER, "db2", "db3"])
     assert group.settle().serving == "db2"
     group.world = group.world.write("db1")
     group.settle()
     assert not group.world.acknowledged
     group.cut([], [])
-    assert Restart("db1") in group.planner().plan().actions
+    assert (
+        Restart("db1") if truncates else Demote("db1", force=True)
+    ) in group.planner().plan().actions
     assert "db1" in group.settle().members
 
 
@@ -361,9 +364,11 @@ def test_a_primary_that_comes_back_writable_is_closed_and_decides_the_failover()
     assert ("db1", 1) in group.world.server(group.settle().serving).log
 
 
-@pytest.mark.parametrize("mariadb", [True, False], ids=["mariadb", "mysql"])
-def test_the_old_primary_rejoins_without_its_unacknowledged_write(mariadb):
-    group = Group(mariadb=mariadb)
+@pytest.mark.parametrize(
+    "servers", [{"hook": True}, {"truncates": True}, {"mariadb": False}], ids=str
+)
+def test_the_old_primary_rejoins_without_its_unacknowledged_write(servers):
+    group = Group(**servers)
     group.write()
     group.kill("db1")
     group.settle()
@@ -425,14 +430,11 @@ def test_the_preferred_replica_takes_over_once_it_has_caught_up():
     assert group.settle().primary == "db3" and group.world.server("db3").log
 
 
-def test_the_replica_of_a_dead_replica_moves_up():
+def test_a_replica_that_copies_another_replica_is_pointed_to_the_primary():
     group = Group(count=4)
     group.change("db3", admitted=frozenset({"db4"}))
     group.change("db4", source="db3")
-    assert "db4" not in group.settle().members and group.world.server("db4").source == "db3"
-    group.kill("db3")
-    group.settle()
-    assert group.world.server("db4").source == "db1"
+    assert "db4" not in group.settle().members and group.planner().follows("db4")
 
 
 def test_the_other_data_centre_is_promoted_only_by_hand():
@@ -448,15 +450,6 @@ def test_a_stranger_that_acknowledges_ends_the_protection(group):
     assert (
         "not among the servers" in group.planner({"db1": {"acknowledgers": 3}}).plan().decision.text
     )
-
-
-def test_after_a_restart_of_all_servers_mysql_continues_but_a_crashed_mariadb_does_not():
-    for mariadb in (False, True):
-        group = Group(mariadb=mariadb)
-        group.write("db2")
-        group.kill(*group.policy.servers)
-        group.start(*group.policy.servers)
-        assert group.settle().epoch == (1 if mariadb else 2)
 
 
 @pytest.mark.parametrize("site", [(), ("db1", "db2")], ids=["full ack set", "other site"])
@@ -803,9 +796,10 @@ def test_a_gap_on_mysql_shows_with_the_first_later_write_whatever_the_floor_is(s
     assert "db1" not in group.settle().members and group.world.server("db1").marked
 
 
-def test_the_digest_of_the_controllers_does_not_depend_on_terms():
+def test_the_digest_of_the_controllers_does_not_depend_on_what_older_ones_drop():
     new, old, topology = TopologyMachine(), TopologyMachine(), Group(mariadb=False).topology
-    new.state.topology, old.state.topology = topology, replace(topology, terms=())
+    old.state.topology = replace(topology, terms=())
+    new.state.topology = topology = replace(topology, keeps_commits=True)
     assert topology.terms and new.digest() == old.digest()
     old.restore(new.snapshot())
     assert old.state.topology == topology
@@ -922,3 +916,186 @@ def test_check_fails_for_a_replica_that_would_not_work_after_the_takeover(group,
     assert [text in each.text and each.blocking for each in findings] == [True] * bool(text)
     if "gtid_slave_pos" in text:
         assert all(action.server != "db3" for action in group.planner(observed).plan().actions)
+
+
+# -- power cuts, dumps, switches and migrations --
+
+KINDS = pytest.mark.parametrize("mariadb", [True, False], ids=["mariadb", "mysql"])
+
+
+def cut_power(group, *returning):
+    group.world = group.world.cut_power()
+    group.start(*returning)
+    return group.settle()
+
+
+@KINDS
+def test_a_power_cut_needs_no_person_if_the_primary_returns(mariadb):
+    group = Group(mariadb=mariadb)
+    for _ in range(3):
+        group.write("db2")
+        assert cut_power(group, *group.policy.servers).serving == "db1" and not group.alarms()
+    assert len(group.world.acknowledged) == 3
+
+
+def test_the_controllers_learn_that_a_primary_of_an_older_leader_keeps_its_commits(group):
+    group.topology = replace(group.topology, keeps_commits=False)
+    group.settle()
+    group.write("db2")
+    assert cut_power(group, *group.policy.servers).epoch == 2
+
+
+def test_an_orderly_restart_of_all_servers_needs_no_person_even_if_recovery_truncates():
+    group = Group(truncates=True)
+    group.write("db2")
+    for name in group.policy.servers:
+        group.world = group.world.shut_down(name).start(name)
+    assert group.settle().epoch == 2
+
+
+@pytest.mark.parametrize("best", ["db2", "db3"])
+def test_the_alarm_names_the_command_that_loses_least_if_the_primary_stays_away(group, best):
+    group.write(best)
+    group.world = group.world.apply(best)
+    assert cut_power(group, "db2", "db3").epoch == 1
+    alarm = group.alarms()["BLOCKED"]
+    assert "nothing is lost if db1 returns intact" in alarm
+    assert alarm.endswith(f"comitia mysql promote {best} --lose-writes")
+    group.step(group.planner().promote(best, lose_writes=True))
+    assert group.settle().serving == best
+
+
+def test_the_alarm_names_the_command_after_a_recovery_that_truncates():
+    group = Group(truncates=True)
+    for _ in range(2):
+        group.write("db2")
+    assert cut_power(group, *group.policy.servers).epoch == 1
+    assert group.alarms()["BLOCKED"].endswith("comitia mysql promote db1 --lose-writes")
+
+
+def test_no_alarm_advises_losing_writes_while_a_failover_can_succeed(group):
+    group.write("db2")
+    group.kill("db1")
+    for _ in range(10):
+        assert not group.planner(now_ms=60_000).promotion_advice()
+        group.step()
+
+
+@pytest.mark.parametrize(
+    ("observed", "stalled_ms"),
+    [({}, 11_000), ({"awaits_lock": True}, 2000), ({"delayed": True}, None)],
+    ids=["anything", "a lock", "a delay"],
+)
+def test_an_applier_that_has_work_and_does_not_advance_is_stalled(group, observed, stalled_ms):
+    tracker = Tracker(Policy(servers=("db2",)), 0)
+
+    def stalled(now_ms):
+        tracker.observed("db2", replace(group.world.observe("db2"), **observed), now_ms)
+        return tracker.survey(now_ms, True, False).seen["db2"].stalled
+
+    assert not any(map(stalled, range(-20_000, 0, 1000)))  # it has no work
+    group.write("db2")
+    assert next(filter(stalled, range(0, 20_000, 1000)), None) == stalled_ms
+    group.world = group.world.apply("db2")
+    group.write("db2")
+    assert not stalled(20_000)
+
+
+def test_progress_in_one_domain_does_not_hide_a_stall_in_another(group):
+    tracker, found = Tracker(Policy(servers=("db2",)), 0), group.world.observe("db2")
+    for second in range(1, 13):
+        executed, received = (Position.from_mariadb(f"0-1-{second},1-1-{n}") for n in (4, 5))
+        tracker.observed("db2", replace(found, executed=executed, received=received), 1000 * second)
+    assert tracker.survey(12_000, True, False).seen["db2"].stalled
+
+
+def test_a_stalled_replica_raises_an_alarm_leaves_the_ack_set_and_returns(group):
+    group.change("db3", locked=True)
+    group.write("db2", "db3")
+    stalled = {"db3": {"stalled": True}}
+    assert "db3: its applier waits for a lock" in group.alarms(stalled)["SERVER"]
+    assert "if only db3 had the last write" in rehearse(group.planner(stalled)).obstacles[0]
+    with pytest.raises(Refused, match="waits for a lock"):
+        group.planner().switch("db3")
+    for _ in range(5):
+        group.step(group.planner(stalled).plan())
+    rehearsal = rehearse(group.planner(stalled))
+    assert group.topology.members == ("db2",)
+    assert (rehearsal.followers, rehearsal.obstacles) == (("db3",), ())
+    unstoppable = {"db3": {"stalled": True, "awaits_lock": False}}
+    assert "db3 could not follow db2" in rehearse(group.planner(unstoppable)).obstacles[0]
+    group.change("db3", locked=False)
+    assert group.settle().members == ("db2", "db3")
+
+
+def test_replicas_that_are_all_stalled_keep_acknowledging_and_the_rehearsal_fails(group):
+    group.write("db2", "db3")
+    planner = group.planner({name: {"stalled": True} for name in ("db2", "db3")})
+    assert planner.plan().decision is None and not planner.plan().actions
+    assert not rehearse(planner).candidate and "does not advance" in rehearse(planner).obstacles[0]
+
+
+def test_the_rehearsal_says_how_far_the_replicas_are_behind(group):
+    behind = {"db2": {"lag_s": 7200}, "db3": {"lag_s": 90}}
+    assert "at least 90 s behind" in rehearse(group.planner(behind)).remarks[0]
+
+
+@pytest.mark.parametrize(("pinged", "role"), [(True, "busy"), (False, "unreachable")])
+def test_a_server_that_answers_during_a_long_statement_is_not_unreachable(group, pinged, role):
+    policy = replace(group.policy, silence_ms=1000)
+    tracker = Tracker(policy, 0)
+    tracker.acting("db3")
+    if pinged:
+        tracker.pinged("db3", 1500)
+    planner = Planner(group.topology, tracker.survey(1500, True, False), policy)
+    assert describe(planner, "db3", "").role == role and planner.unobservable("db3")
+
+
+@pytest.mark.parametrize("servers", [{"count": 4}, {"roles": {"db3": "never-promote"}}], ids=str)
+def test_a_switch_leaves_no_replica_behind_the_old_primary(servers):
+    group = Group(**servers)
+    for target in ("db2", "db1", "db2"):
+        group.step(group.planner().switch(target))
+        while group.topology.change:  # only the members are quick
+            plan = group.planner().plan()
+            quick = (group.topology.primary, *group.topology.members)
+            group.step(replace(plan, actions=[a for a in plan.actions if a.server in quick]))
+        group.settle()
+        assert all(map(group.planner().follows, group.planner().replicas))
+
+
+def test_a_replica_that_is_ahead_of_the_last_probe_of_the_primary_has_not_diverged():
+    group = Group(count=4)
+    tracker, before = Tracker(policy := replace(group.policy, silence_ms=1000), 0), group.world
+    group.change("db3", admitted=frozenset({"db4"}))
+    group.write("db3", "db4")
+    group.world = group.world.apply("db3")
+    group.change("db4", source="db3")
+
+    def planner(primary_ms):
+        tracker.observed("db1", before.observe("db1"), primary_ms)
+        for name in ("db2", "db3", "db4"):
+            tracker.observed(name, group.world.observe(name), primary_ms + 1)
+        return Planner(group.topology, tracker.survey(primary_ms + 1, True, False), policy)
+
+    for primary_ms in (100, 200):  # the second probe may have begun before db4 was observed
+        assert describe(found := planner(primary_ms), "db4", "").role == "copies"
+        assert found.plan().actions == (Fence("db4", start_applier=False),)
+    assert describe(planner(300), "db4", "").role == "diverged"
+
+
+def test_a_domain_that_the_primary_has_never_logged_is_named_with_its_remedy(group):
+    migrated = Position.from_mariadb("7-99-5000")
+    group.topology = replace(group.topology, floor=(migrated,))
+    planner = group.planner({"db1": dict.fromkeys(("executed", "logged"), migrated)})
+    assert not rehearse(planner).candidate
+    assert "gtid_domain_id = 7, gtid_seq_no = 5001" in rehearse(planner).obstacles[-1]
+    with pytest.raises(Refused, match="as after a migration"):
+        planner.switch("db2")
+
+
+def test_a_mariadb_replica_that_has_logged_the_loading_of_a_dump_needs_only_reset_master(group):
+    own, copied = Position.from_mariadb("0-3-20"), Position.from_mariadb("0-1-9")
+    loaded = {"origin": "3", "written": own, "binary_log": BinaryLog(own), "received": copied}
+    report = describe(group.planner({"db3": loaded}), "db3", "")
+    assert report.role == "stopped" and "run RESET MASTER there; otherwise" in report.troubles[0]

@@ -174,6 +174,7 @@ def test_an_old_primary_that_only_copies_gets_back_the_writes_that_its_crash_dro
         primary, *replicas = db.healthy()
         db.client.request("pause")
         word = {"mariadb": "slave", "mysql": "replica"}[kind]
+        db.servers.extra[primary] = "init_rpl_role = SLAVE" if kind == "mariadb" else ""
         with db.servers.connect(primary) as admin:
             await_end_of_write_probe(admin)
         for name in replicas:  # as if their acknowledgements were still on the way
@@ -568,6 +569,36 @@ def test_after_an_orderly_shutdown_of_all_servers_the_controllers_continue(db):
     db.servers.start_all()
     db.controllers.start_all()
     assert has(db, db.healthy()[0], number)
+
+
+def test_a_power_cut_loses_no_write_that_only_relay_logs_had_besides_the_primary(db):
+    primary, *replicas = db.healthy()
+    with contextlib.ExitStack() as stack:
+        for name in replicas:
+            stack.enter_context(db.servers.connect(name)).run("LOCK TABLES shop.t READ")
+        written = [write(db) for _ in range(5)]
+        for process in (*db.controllers.processes.values(), *db.servers.processes.values()):
+            process.kill()
+            process.wait()
+    db.servers.start_all()
+    db.controllers.start_all()
+    assert db.healthy()[0] == primary and all(has(db, primary, number) for number in written)
+
+
+def test_the_remedy_for_a_migrated_primary_makes_the_failover_work(template, tmp_path, kind):
+    with deployed(kind, tmp_path, template) as db:
+        primary = db.healthy()[0]
+        if kind == "mariadb":  # on MySQL, a replica that lacks such transactions cannot connect
+            position = db.sql(primary, "SELECT @@gtid_binlog_pos AS at")[0]["at"]
+            db.sql(primary, f"SET GLOBAL gtid_slave_pos = '{position},7-99-5000'")
+            report = db.until(lambda r: "migration" in r.alarms.get("NO_FAILOVER", ""), "the alarm")
+            remedy = report.rehearsal.obstacles[-1].partition(f"run on {primary}: ")[2]
+            db.sql(primary, *remedy.split(";")[:-1])
+            db.healthy()
+        number = write(db)
+        db.servers.kill(primary)
+        assert has(db, replaced(db, primary), number)
+        db.healthy()
 
 
 def test_a_replica_with_a_write_of_its_own_is_named_and_never_promoted(spoilt, kind):

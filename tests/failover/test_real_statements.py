@@ -12,6 +12,7 @@ from timeouts import wait
 
 from comitia.failover.local.servers import APPLICATION
 from comitia.failover.planning.actions import (
+    Acknowledge,
     Admit,
     Apply,
     Arm,
@@ -210,6 +211,24 @@ def test_neither_an_evicted_replica_nor_one_that_copies_acknowledges(pair):
     assert not write.done()
     pair.do(Follow("db2", "db1", acknowledge=True, repoint=False))
     assert pair.write() and write.result()
+
+
+def test_the_controllers_acknowledge_as_far_as_a_replica_has_read_and_no_further(pair):
+    writes, before = pair.waiting_writes(), pair.see("db2").read_up_to
+    pair.do(Follow("db2", "db1", acknowledge=False, repoint=False))
+    pair.catch_up()
+    pair.do(Follow("db2", "db1", acknowledge=True, repoint=False), Acknowledge("db1", *before))
+    pair.until("db1", lambda found: (found.streams, found.acknowledgers) == (("db2",), 1))
+    assert not any(each.done() for each in writes)
+
+    def answered():
+        pair.do(Acknowledge("db1", *pair.see("db2").read_up_to))
+        assert pair.see("db1").acknowledgers == 1
+        return all(each.done() for each in writes)
+
+    wait(answered, "the commits")
+    assert acknowledged(writes) == len(writes)
+    assert pair.see("db2").received.covers(pair.see("db1").logged)
 
 
 def test_a_removed_server_is_seen_until_it_is_evicted(pair):
@@ -413,26 +432,57 @@ def test_a_restart_forgets_the_relay_log_and_starts_nothing(pair):
     assert not (found.receiving or found.applying or found.acknowledges)
 
 
-def test_a_crash_drops_the_waiting_commits_only_on_mariadb(pair):
+def test_a_crash_keeps_the_waiting_commits(pair):
     writes, before = pair.waiting_writes(), pair.see("db1")
     pair.crash("db1")
     assert not acknowledged(writes)
     assert (found := pair.see("db1")).read_only and found.semi_sync == "off"
-    assert found.executed.covers(before.logged) != pair.mariadb
-    assert (found.crash > before.crash) == found.truncates == pair.mariadb
+    assert found.executed.covers(before.logged) and found.keeps_commits == pair.mariadb
+
+
+@pytest.mark.parametrize("setting", ["init_rpl_role = SLAVE", "rpl_semi_sync_slave_enabled = ON"])
+def test_mariadb_is_warned_of_a_setting_with_which_recovery_may_drop_commits(pair, setting):
+    def warnings():
+        return [each.fix for each in pair.sessions["db1"].findings if "power cut" in each.text]
+
+    pair.servers.extra["db1"] = setting if pair.mariadb else ""
+    pair.waiting_writes()
+    before = pair.see("db1")
+    pair.crash("db1")
+    found, pair.servers.extra["db1"] = pair.see("db1"), ""
+    assert found.truncates == (found.crash > before.crash) == pair.mariadb and not found.unfit
+    assert warnings() == [f"# remove {setting.split()[0]}"] * pair.mariadb
+    if pair.mariadb and "role" in setting:
+        assert not found.executed.covers(before.logged)
+    pair.crash("db1")
+    assert not warnings()
+
+
+@pytest.mark.parametrize("lock", ["LOCK TABLES shop.t READ LOCAL", "FLUSH TABLES WITH READ LOCK"])
+def test_a_replica_gets_a_new_source_and_acknowledges_while_a_dump_holds_its_applier_up(pair, lock):
+    written = f"SELECT id FROM shop.t WHERE id > {next(numbers)}"
+    with pair.servers.connect("db2") as dump:
+        dump.run(lock)
+        for _ in range(2):
+            assert pair.write()
+            pair.until("db2", lambda found: found.awaits_lock)
+            pair.do(FENCE, FOLLOW)
+        assert pair.write() and dump.rows("SELECT COUNT(*) FROM shop.t")
+    pair.catch_up()
+    assert len(pair.sql("db2", written)) == 3
 
 
 def test_the_lock_of_a_backup_is_seen_and_does_not_stop_acknowledgements(pair):
     with pair.servers.connect("db2") as backup:
         backup.run("FLUSH TABLES WITH READ LOCK" if pair.mariadb else "LOCK INSTANCE FOR BACKUP")
         assert pair.write()
-        pair.until("db2", lambda found: found.blocked)
+        pair.until("db2", lambda found: found.awaits_lock if pair.mariadb else found.blocked)
         if not pair.mariadb:
             with pytest.raises(ServerError, match="3857"):
                 pair.do(Promote("db2", ()))
         pair.do(FENCE)
         assert not pair.see("db2").receiving
-    pair.until("db2", lambda found: not found.blocked)
+    pair.until("db2", lambda found: not (found.blocked or found.awaits_lock))
 
 
 def test_a_failed_binary_log_is_seen_on_mariadb_and_ends_mysql(pair):

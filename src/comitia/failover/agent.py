@@ -155,6 +155,21 @@ class Agent:
             elif not had_session:
                 await asyncio.sleep(self._pause_s())
 
+    async def ping(self, delay_s: float = 0.0) -> None:
+        """Report the server's answers on another connection, until this task is cancelled."""
+        await asyncio.sleep(delay_s)
+        while True:
+            try:
+                async with Link(self._settings.servers[self.name], self._settings.login) as link:
+                    while True:
+                        await link.call(link.connection.run, "DO 0")
+                        self._tracker.pinged(self.name, monotonic_ms())
+                        await asyncio.sleep(PROBE_S)
+            except (ConnectionLost, ServerError) as error:  # `run` reports those
+                if isinstance(error, ServerError):  # a refused login is an answer too
+                    self._tracker.pinged(self.name, monotonic_ms())
+            await asyncio.sleep(PROBE_S)
+
     def _pause_s(self) -> float:
         return HURRIED_PROBE_S if time.monotonic() < self._hurry_until_s else PROBE_S
 
@@ -189,6 +204,8 @@ class Agent:
         self, link: Link, dialect: Dialect, action: Action, found: Observation
     ) -> None:
         started_s = time.monotonic()
+        # A statement may take long, as STOP REPLICA does while the applier works.
+        pinging = asyncio.create_task(self.ping(self._settings.policy.silence_ms / 1000 / 3))
         try:
             if self.overruled:
                 self.accounts = await link.call(dialect.accounts)
@@ -207,6 +224,7 @@ class Agent:
             self.failure = ""
             log.info("done", action=str(action), ms=round(1000 * (time.monotonic() - started_s)))
         finally:
+            pinging.cancel()
             self._acted_s = time.monotonic()
             self._hurry_until_s = self._acted_s + (0 if self._repeated else HURRY_S)
 

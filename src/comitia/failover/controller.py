@@ -297,17 +297,7 @@ class Leader:
 
         Its replicas get heartbeats in both cases, but only the first must be replaced.
         """
-        while True:
-            try:
-                async with self._link(primary) as link:
-                    while True:
-                        await link.call(link.connection.run, "DO 0")
-                        self._tracker.pinged(primary, monotonic_ms())
-                        await asyncio.sleep(PROBE_S)
-            except (ConnectionLost, ServerError) as error:  # its agent reports those
-                if isinstance(error, ServerError):  # a refused login is an answer too
-                    self._tracker.pinged(primary, monotonic_ms())
-            await asyncio.sleep(PROBE_S)
+        await self.agents[primary].ping()
 
     def _link(self, name: str) -> Link:
         return Link(self._settings.servers[name], self._settings.login)

@@ -217,7 +217,7 @@ class TopologyMachine:
 
     def digest(self) -> bytes:
         topology = msgspec.structs.asdict(self.state.topology)
-        del topology["terms"]  # a snapshot from an older controller lacks them
+        del topology["terms"], topology["keeps_commits"]  # older controllers drop them
         fields = self._fields() | {"topology": topology}
         return blake2b(msgspec.json.encode(fields), digest_size=32).digest()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from comitia.failover.machine import Event
+from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.planner import Planner
 from comitia.failover.planning.rehearsal import Rehearsal
 from comitia.failover.planning.topology import Role, Topology
@@ -21,7 +22,7 @@ class ServerReport(msgspec.Struct, kw_only=True):
     name: str
     address: str
     role: str = "unknown"
-    """primary, acknowledges, copies, stopped, diverged, unreachable or unknown."""
+    """primary, acknowledges, copies, stopped, diverged, unreachable, busy or unknown."""
     assigned: Role = "candidate"
     """The role that operators have given to it."""
     busy: bool = False
@@ -67,6 +68,8 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
     if found is None:
         if planner.unreachable(name):
             report.role = "unreachable"
+        elif name in planner.survey.occupied:
+            report.role = "busy"
         return report
     report.position, report.lag_s = str(found.executed), found.lag_s
     if not topology.primary:
@@ -75,6 +78,9 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
         report.troubles.append(flaw + (_remedy(planner, name) if flaw == planner.gap(name) else ""))
     if name == topology.primary:
         report.role = "primary"
+    elif _looks_loaded(planner, name):
+        report.role = "stopped"
+        report.troubles = [f"{own_writes_advice(found)}; otherwise {_remedy(planner, name)[2:]}"]
     elif planner.diverged(name):
         report.role = "diverged"
         report.troubles = [_divergence(planner, name)]
@@ -85,6 +91,8 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
         report.role = "stopped"
         if found.connect_error:
             report.troubles.append(found.connect_error)
+    if found.stalled and planner.role(name) == "candidate":
+        report.troubles.append(found.stall)
     if name != topology.primary and found.waiting and found.truncates:
         report.troubles.insert(0, _WAITING_COMMITS)
     return report
@@ -96,6 +104,28 @@ def unintended_flaw(planner: Planner, name: str) -> str:
     if flaw == found.unfit and planner.role(name) != "candidate":
         return found.error and f"its replication has failed: {found.error}"
     return flaw
+
+
+def _looks_loaded(planner: Planner, name: str) -> bool:
+    former_primary = name in planner.topology.rebuildable
+    return (
+        planner.errant(name) and not former_primary and bool(own_writes_advice(planner.seen[name]))
+    )
+
+
+def own_writes_advice(found: Observation) -> str:
+    """Return the remedy for a MariaDB server that has logged the loading of a dump, if it may have.
+
+    Such a server has the position of another one, and has logged nothing but writes of its own.
+    """
+    logged = found.binary_log.listed.ranges
+    copied = any(not each.written_by(found.origin) for each in found.received.ranges)
+    if not (logged and copied and all(each.written_by(found.origin) for each in logged)):
+        return ""
+    return (
+        f"its binary log has only writes of its own ({found.binary_log.listed}); "
+        "if they come from loading a dump, run RESET MASTER there"
+    )
 
 
 def _divergence(planner: Planner, name: str) -> str:
@@ -125,21 +155,21 @@ def alarms(
     """Return the alarms, given the `obstacle` of the newest plan."""
     topology, found = planner.topology, {}
     if obstacle:
-        found["BLOCKED"] = obstacle
+        found["BLOCKED"] = "; ".join(filter(None, (obstacle, planner.promotion_advice())))
     elif topology.paused:
         found["PAUSED"] = "nothing replaces a failed primary until: comitia mysql resume"
     elif topology.change is None and planner.primary is not None:
         if not topology.protected:
             reason = planner.exposure(planner.primary)
             found["UNPROTECTED"] = f"no failover from {topology.primary}: {reason}"
-        elif all(planner.unreachable(name) for name in topology.members):
+        elif all(planner.unreachable(n) or n in planner.survey.occupied for n in topology.members):
             found["NO_REPLICA"] = "writes wait, because no replica can acknowledge them"
         elif not verified:
             found["UNVERIFIED"] = f"no recent test write on {topology.primary} is seen on a replica"
         elif rehearsal and rehearsal.obstacles:
             found["NO_FAILOVER"] = "a failover would not work: " + "; ".join(rehearsal.obstacles)
     # A change stops replicas on purpose, but what goes wrong during it needs an alarm.
-    wrong = ("unreachable", "stopped") if topology.change is None else ("unreachable",)
+    wrong = ["unreachable", "busy", *(["stopped"] if topology.change is None else [])]
     troubled = [
         f"{each.name} is {each.role}" if not each.troubles else f"{each.name}: {each.troubles[0]}"
         for each in servers

@@ -146,6 +146,8 @@ class ControllerService(Listener[Any]):
             told = " ".join(report.troubles)
             news = filter(None, (agent.trouble, failure))
             report.troubles += [each for each in news if each not in told]
+            if report.role == "busy":
+                report.troubles.append(f"it is still executing the statements to {agent.running}")
             if name == planner.topology.serving and planner.primary and leader.write_probe.failure:
                 report.troubles.append(f"the write probe fails: {leader.write_probe.failure}")
             if (

@@ -39,7 +39,7 @@ gtid_strict_mode = ON
 sync_binlog = 1
 read_only = ON
 skip_slave_start = ON
-init_rpl_role = SLAVE
+relay_log_recovery = ON
 """,
     "mysql": """\
 gtid_mode = ON
@@ -280,9 +280,8 @@ class LocalServers:
         self.kill(name)
 
     def back_up(self, name: str) -> Path:
-        """Return a snapshot of the data of the running server `name`; it replaces the last one."""
-        backup, process = self.directory / "backup", self.processes[name]
-        shutil.rmtree(backup, ignore_errors=True)
+        """Return a snapshot of the data of the running server `name`, for `restore`."""
+        backup, process = self.directory / f"backup-{secrets.token_hex(4)}", self.processes[name]
         own = shutil.ignore_patterns("server.sock*", "auto.cnf")
         process.send_signal(signal.SIGSTOP)
         try:

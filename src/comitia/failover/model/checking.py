@@ -90,11 +90,12 @@ def system(
     requests: int = 0,
     troubles: int = 0,
     hook: bool = False,
+    truncates: bool = False,
 ) -> System:
     """Return three protected servers, with at most so many writes, crashes and partitions
     (`faults`), requests, and `troubles` of servers that keep running.
     """
-    world = World.replicating(3, mariadb)
+    world = World.replicating(3, mariadb, truncates)
     policy = Policy(servers=tuple(s.name for s in world.servers), silence_ms=0, hook=hook)
     first = State(*settle(world, Topology(), policy), writes, faults, requests, troubles)
 
@@ -149,9 +150,10 @@ def _faults(state: State) -> Iterator[tuple[str, State]]:
     for server in world.servers:
         if server.up:
             yield f"{server.name} is killed", state._replace(world=world.kill(server.name))
-        if world.mariadb and server.log and not server.read_only:
+        if server.truncates and server.log and not server.read_only:
             after = state._replace(world=world.kill(server.name, unflushed=1))
             yield f"{server.name} is killed before its last commit is on disk", after
+    yield "all hosts lose power", state._replace(world=world.cut_power())
     for side in (*combinations(names, 1), *combinations(names, 2)):
         others = {CONTROLLER, *names}.difference(side)
         cuts = frozenset(frozenset((one, other)) for one in side for other in others)

@@ -30,7 +30,7 @@ FAULTS = (
     *("kill", "start", "heal") * 2,
     *("partition", "cut", "lag", "stop threads", "controller", "suspicion", "switch", "promote"),
     *("restart", "applier fails", "relax", "backup", "purge", "log fails", "remove", "role"),
-    *("cancel", "restore", "large transaction", "slow link"),
+    *("cancel", "restore", "large transaction", "slow link", "power cut", "dump"),
 )
 ROLES: tuple[Role, ...] = ("never-promote", "delayed", "maintenance")
 ALARM_MS = 20_000
@@ -61,9 +61,7 @@ class Simulation:
 
     def __init__(self, seed: int, world: World | None = None) -> None:
         self.rng = rng = Rng(seed, "failover")
-        self.world = world or World.replicating(
-            rng.choose((2, 3, 3, 3, 4)), mariadb=rng.below(2) == 0
-        )
+        self.world = world or self._random_world()
         self.names = names = tuple(each.name for each in self.world.servers)
         self.policy = Policy(
             servers=names,
@@ -91,6 +89,10 @@ class Simulation:
         """The remaining statements of the action on each server."""
         self.answers: dict[str, Observation] = {}
         """Observations that are on their way to the controller."""
+
+    def _random_world(self) -> World:
+        count, mariadb = self.rng.choose((2, 3, 3, 3, 4)), self.rng.below(2) == 0
+        return World.replicating(count, mariadb, truncates=mariadb and self.rng.below(3) == 0)
 
     def note(self, text: str, kind: str = "") -> None:
         self.outcome.trace.append(f"{self.now_ms / 1000:6.2f}  {text}")
@@ -186,6 +188,8 @@ class Simulation:
         if fault == "kill" and server.up:
             self.world = world.kill(name, unflushed=0 if server.read_only else rng.below(2))
             self.disconnect(name)
+        elif fault == "power cut":
+            self.cut_power()
         elif fault == "start":
             self.world = world if server.up else world.start(name)
         elif fault == "partition":
@@ -235,6 +239,8 @@ class Simulation:
             self.cancel_commits()
         elif fault == "backup":
             self.world = world.changed(name, backup=True)
+        elif fault == "dump" and replica:
+            self.world = world.changed(name, locked=True)
         elif fault in ("relax", "applier fails"):
             field = "relaxed" if fault == "relax" else "broken"
             for each in [name] if replica else [n for n in self.names if n != name]:
@@ -248,6 +254,13 @@ class Simulation:
                     )
                 else:
                     self.policy = replace(policy, roles={name: self.rng.choose(ROLES)})
+
+    def cut_power(self) -> None:
+        """Kill all servers and the controller, and start them again."""
+        self.world = self.world.cut_power()
+        for name in self.names:
+            self.world = self.world.start(name)
+        self.lead(self.policy)
 
     def write_large(self, parts: int) -> None:
         """Commit a transaction that reaches the replicas in so many `parts`."""
@@ -284,7 +297,9 @@ class Simulation:
         if self.policy.roles or self.policy.servers != self.names:
             self.lead(replace(self.policy, servers=self.names, roles={}))
         for server in self.world.servers:
-            self.world = self.world.changed(server.name, broken=False, relaxed=False, backup=False)
+            self.world = self.world.changed(
+                server.name, broken=False, relaxed=False, backup=False, locked=False
+            )
             if not server.up:
                 self.world = self.world.start(server.name)
 
@@ -311,6 +326,7 @@ class Simulation:
             self.tracker.failed(name, refused=True)
         elif name in self.running:
             left, failure = self.running[name], ""
+            self.tracker.pinged(name, self.now_ms)
             for _ in range(min(len(left), 1 + self.rng.below(8))):
                 if (after := self.world.execute(name, left.pop(0))) is None:
                     left, failure = [], f"a statement fails on {name}"
@@ -335,7 +351,13 @@ class Simulation:
         returns = primary in self.world.acknowledging_primaries() and not (
             behind_large and self.world.server(primary).waiting
         )
-        if self.topology.change or not primary or returns:
+        # As in the controller, a write that cannot reach the primary says nothing about it.
+        if (
+            self.topology.change
+            or not primary
+            or returns
+            or not self.world.reaches(CONTROLLER, primary)
+        ):
             self.committed_ms = self.now_ms
         stuck = self.now_ms - self.committed_ms >= self.policy.stuck_ms
         return Planner(self.topology, self.tracker.survey(self.now_ms, True, stuck), self.policy)
@@ -369,8 +391,8 @@ class Simulation:
     def needs_operator(self) -> bool:
         """Do what the manual tells an operator to do; return whether only `--lose-writes` helps.
 
-        That is legitimate only after MariaDB's primary has crashed, which may truncate its log,
-        and a replica has lost its relay log too; or after a primary's binary log has failed.
+        That is legitimate only after a primary whose recovery truncates its log has crashed, and a
+        replica has lost its relay log too; or after a primary's binary log has failed.
         """
         planner = self.planner()
         if planner.unlogged_writes():
@@ -384,13 +406,15 @@ class Simulation:
         if len(planner.seen) < len(self.names):
             return False
         hopeless = (
-            self.world.mariadb
+            self.world.server(self.topology.primary).truncates
             and not planner.primary_can_testify()
             and bool(planner.risk(self.topology.primary))
             and not planner.plan().actions
             and planner.plan().decision is None
         )
         if hopeless:
+            if not planner.promotion_advice():
+                raise Violation(f"TheAlarmNamesTheCommand: {planner.plan()}")
             self.note(planner.plan().obstacle, "needs --lose-writes")
         return hopeless
 

@@ -29,6 +29,8 @@ class Server(NamedTuple):
     up: bool = True
     boot: int = 1
     crash: int = 0
+    truncates: bool = False
+    """Whether it is a MariaDB server with `init_rpl_role = SLAVE`."""
     read_only: bool = True
     log: Log = ()
     """The binary log."""
@@ -64,7 +66,11 @@ class Server(NamedTuple):
     relaxed: bool = False
     """Whether it has a setting that forbids its promotion."""
     backup: bool = False
-    """Whether the lock of a backup keeps its applier from being stopped."""
+    """Whether the lock of a backup keeps its applier from being stopped, and on MySQL its accounts
+    from being changed.
+    """
+    locked: bool = False
+    """Whether the locks of a dump hold its applier up."""
     log_failed: bool = False
     unlogged: Log = ()
     """What it has committed after its binary log failed."""
@@ -90,12 +96,12 @@ class World(NamedTuple):
     acknowledged: frozenset[Transaction] = frozenset()
 
     @classmethod
-    def replicating(cls, count: int, mariadb: bool) -> World:
+    def replicating(cls, count: int, mariadb: bool, truncates: bool = False) -> World:
         """Return `count` servers that replicate asynchronously from the first, db1."""
         names = [f"db{number}" for number in range(1, count + 1)]
         first = Server(names[0], read_only=False, admitted=frozenset(names[1:]))
         rest = [Server(n, source=names[0], receiving=True, applying=True) for n in names[1:]]
-        return cls((first, *rest), mariadb)
+        return cls(tuple(each._replace(truncates=truncates) for each in (first, *rest)), mariadb)
 
     def server(self, name: str) -> Server:
         """Return the server called `name`."""
@@ -177,13 +183,14 @@ class World(NamedTuple):
         """Let the connected replica `name` receive, and perhaps acknowledge, one transaction."""
         replica = self.server(name)
         source = self.server(replica.source)
-        count, world = len(replica.log) + len(replica.relay), self
-        if count < len(source.log):
-            new, count = source.log[count], count + 1
-            world = self.changed(name, relay=(*replica.relay, new))
-            accepted = replica.renumbered or (self.mariadb and replica.acknowledges)
-            if new[0] == name and not accepted:
-                world = world.changed(name, skipped=(*replica.skipped, new))
+        count = len(replica.log) + len(replica.relay)
+        if count >= len(source.log):
+            return self  # it does not acknowledge what it had before it connected
+        new, count = source.log[count], count + 1
+        world = self.changed(name, relay=(*replica.relay, new))
+        accepted = replica.renumbered or (self.mariadb and replica.acknowledges)
+        if new[0] == name and not accepted:
+            world = world.changed(name, skipped=(*replica.skipped, new))
         if replica.acknowledges and len(source.log) - count < source.waiting:
             return world._release(source.name, len(source.log) - count)
         return world
@@ -217,18 +224,28 @@ class World(NamedTuple):
     def apply(self, name: str) -> World:
         """Let the replica `name` apply its relay log."""
         server = self.server(name)
+        if server.locked:
+            return self
         if server.broken and server.relay:
             return self.changed(name, applying=False, error="error 1146")
         return self.changed(name, log=server.log + server.relay, relay=())
 
     def kill(self, name: str, unflushed: int = 0) -> World:
-        """Kill `name`.  MariaDB's recovery drops the waiting commits, and also `unflushed` others
-        whose commit record was not on disk yet.
+        """Kill `name`.  A recovery that truncates drops the waiting commits, and also `unflushed`
+        others whose commit record was not on disk yet.
         """
         server = self.server(name)
-        dropped = server.waiting + unflushed if self.mariadb else 0
+        dropped = server.waiting + unflushed if server.truncates else 0
         log = server.log[: max(server.purged, len(server.log) - dropped)]
         return self.shut_down(name).changed(name, crash=server.crash + self.mariadb, log=log)
+
+    def cut_power(self) -> World:
+        """Kill all servers, before the last commit of a primary is on disk."""
+        world = self
+        for server in self.servers:
+            if server.up:
+                world = world.kill(server.name, unflushed=int(not server.read_only))
+        return world
 
     def shut_down(self, name: str) -> World:
         """Stop `name` in an orderly way, which keeps its whole binary log."""
@@ -242,6 +259,7 @@ class World(NamedTuple):
             full=False,
             error="",
             backup=False,
+            locked=False,
             log_failed=False,
             read_only=True,
             waiting=0,
@@ -309,10 +327,15 @@ class World(NamedTuple):
                 return self.changed(name, source=source, relay=(), error="", detached=False)
             case ("renumber",):
                 return None if server.receiving else self.changed(name, renumbered=True)
+            case ("admit" | "evict", _) if server.backup and not self.mariadb:
+                return None
             case ("admit", replica):
                 return self.changed(name, admitted=server.admitted | {replica})
             case ("evict", replica):
                 return self.changed(name, admitted=server.admitted - {replica})
+            case ("acknowledge", count):
+                left = len(server.log) - count
+                return self._release(name, left) if 0 <= left < server.waiting else self
             case ("kill connections",):
                 return self.kill_connections(name)
             case ("end commits",):  # the leader of a group goes last, so no client gets an answer
@@ -396,18 +419,21 @@ def _observation(
         streams=tuple(name for name, _ in streams),
         acknowledgers=sum(acknowledges for _, acknowledges in streams),
         crash=server.crash,
-        truncates=mariadb,
+        mariadb=mariadb,
+        truncates=server.truncates,
         skipped_id=server.name if mariadb and not server.renumbered else "",
         renumbered=server.renumbered,
         binary_log=listed if mariadb else BinaryLog(),
         marked=server.marked,
         offset=server.offset,
+        read_up_to=(server.source, len(fetched)),
         clones=not mariadb,
         source=server.source,
         managed=bool(server.source) and not server.detached,
         receiving=server.receiving,
         connected=connected,
         applying=server.applying,
+        awaits_lock=server.locked and server.applying and bool(server.relay) and not server.backup,
         discards=_discards(server, mariadb),
         heartbeats=heartbeats if connected else 0,
         acknowledges=server.acknowledges,
@@ -457,6 +483,8 @@ def statements(action: actions.Action) -> list[Statement]:
             return [("evict", replica)]
         case actions.Arm(_, strict):
             return [("set", "semi_sync", "strict" if strict else "lenient")]
+        case actions.Acknowledge(_, _, count):
+            return [("acknowledge", count)]
         case actions.Renumber():
             return [("renumber",)]
         case actions.Mark(_, stop):

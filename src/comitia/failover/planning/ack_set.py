@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from comitia.failover.planning.actions import Plan
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.situation import ACK_SET_SIZE, Situation
@@ -16,7 +18,7 @@ class AckSet(Situation):
         if name not in self.policy.servers:
             reason = "it is no longer among the servers"
         elif found is None:
-            reason = "it does not answer" if self.unobservable(name) else ""
+            reason = f"it {self.absence(name)}" if self.unobservable(name) else ""
         elif found.boot != member.boot:
             return "it has restarted"
         elif found.discards and found.source == self.topology.primary:
@@ -42,7 +44,10 @@ class AckSet(Situation):
     def _drawback(self, name: str) -> str:
         """Return why a failover would be blocked if only `name` had received the last write."""
         barred = self.role(name) == "never-promote" and not self.lacks_own_writes(name)
-        return self.objection(name) if barred else self.flaw(name)
+        if drawback := self.objection(name) if barred else self.flaw(name):
+            return drawback
+        found = self.seen[name]
+        return found.stall if found.stalled and not self.lacks_own_writes(name) else ""
 
     def _fails_to_follow(self, name: str) -> bool:
         return name in self.survey.failures and not self.receives(name)
@@ -92,6 +97,28 @@ class AckSet(Situation):
             floor=(primary.logged,),
         )
 
+    def _renew(self, member: Member, primary: Observation) -> Plan | None:
+        """Let a restarted member leave and join in one step if its account cannot be locked, as
+        while a backup locks the primary.  Its old process can acknowledge nothing more.
+        """
+        topology, name, found = self.topology, member.name, self.seen.get(member.name)
+        if (
+            found is None
+            or found.boot == member.boot
+            or topology.primary not in self.survey.failures
+        ):
+            return None
+        others = tuple(each for each in topology.ack_set if each != member)
+        without = AckSet(replace(topology, ack_set=others), self.survey, self.policy)
+        # Otherwise that process may have acknowledged writes that the new floor would lack.
+        if not self.precedes_primary(name) or not without._can_join(name) or self.flaw(name):
+            return None
+        return self.decide(
+            f"{name} has restarted, and joins the ack set again",
+            ack_set=(*others, Member(name, found.boot)),
+            floor=(primary.logged,),
+        )
+
     def _has_place(self, name: str, members_before: int) -> bool:
         return members_before < ACK_SET_SIZE and self.may_acknowledge(name, self.topology.primary)
 
@@ -116,7 +143,7 @@ class AckSet(Situation):
             and not (self._cannot_reconnect(name) or self._needs_rebuild(name))
             and not (found.waiting or found.discards or self._fails_to_follow(name))
             and (not found.receiving or (self.hears(name) and not self._astray(found)))
-            and (not self.diverged(name) or self._can_resume(name))
+            and (not self.may_have_diverged(name) or self._can_resume(name))
         )
 
     def _astray(self, found: Observation) -> bool:

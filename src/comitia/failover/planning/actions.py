@@ -107,6 +107,16 @@ class Arm(Action, frozen=True):
         )
 
 
+class Acknowledge(Action, frozen=True):
+    """Take the binary log for acknowledged as far as a member of the ack set has read it."""
+
+    log: str
+    offset: int
+
+    def __str__(self) -> str:
+        return f"let {self.server} answer the commits that a replica has"
+
+
 class Renumber(Action, frozen=True):
     """Take a server ID that no transaction carries, until the next restart."""
 

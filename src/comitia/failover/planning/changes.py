@@ -49,7 +49,8 @@ class Changes(Situation):
         for member in self.topology.ack_set:
             found = self.seen.get(member.name)
             if found is None:
-                return f"{member.name} does not answer, and may have writes that no other has"
+                absence = self.absence(member.name)
+                return f"{member.name} {absence}, and may have writes that no other has"
             if found.boot != member.boot:
                 return f"{member.name} has restarted, and may have lost writes that no other has"
         return ""
@@ -137,6 +138,20 @@ class Changes(Situation):
             f"and then: comitia mysql promote {name} --lose-writes"
         )
 
+    def migration_advice(self, name: str) -> str:
+        """Return the remedy if `name` lacks a domain that the primary has, but has never logged."""
+        if not (unserved := self.unserved(name)).ranges:
+            return ""
+        statements = " ".join(
+            f"SET gtid_domain_id = {each.domain}, gtid_seq_no = {each.last + 1}; "
+            "CREATE DATABASE IF NOT EXISTS comitia;"
+            for each in unserved.tips()
+        )
+        return (
+            f"the binary log of {self.topology.primary} lacks {unserved}, as after a migration; if "
+            f"the replicas have those data, run on {self.topology.primary}: {statements}"
+        )
+
     def _fenced(self, change: Change, reports: list[Position], who: str) -> Plan:
         floor = tuple(dict.fromkeys((*self.topology.floor, *reports)))
         return self.decide(
@@ -178,6 +193,7 @@ class Changes(Situation):
         if holders:
             lag_s = min(self.seen[name].lag_s for name in holders)
             obstacle = f"{' and '.join(holders)} must apply what has arrived: {lag_s} s of writes"
+            obstacle += "".join(f"; {n}: {why}" for n in holders if (why := self.seen[n].stall))
         else:
             obstacle = "no server in reach that may be promoted has every acknowledged write"
             obstacle = self._repair_advice() or obstacle
@@ -229,6 +245,7 @@ class Changes(Situation):
             primary=name,
             boot=found.boot,
             crash=found.crash,
+            keeps_commits=found.keeps_commits,
             ack_set=self.ack_set_for(name),
             floor=(found.logged,),
             terms=self.terms_with(found),
@@ -247,12 +264,14 @@ class Changes(Situation):
         if self.primary is None or self.primary.boot != topology.boot:
             return f"the primary {topology.primary} does not answer, or has restarted"
         if target not in self.seen:
-            return f"{target} does not answer"
-        if flaw := self.objection(target) or self.seen[target].blocked:
+            return f"{target} {self.absence(target)}"
+        new = self.seen[target]
+        if flaw := self.objection(target) or new.blocked or new.stall:
             return f"{target} cannot be the primary: {flaw}"
         if not self.follows(target):
             return f"{target} does not replicate from {topology.primary}"
-        new = self.seen[target]
+        if advice := self.migration_advice(target):
+            return advice
         if new.lag_s * 2000 > self.policy.switch_ms:
             return f"{target} is {new.lag_s} s behind"
         if self.policy.alone == "wait" and not any(

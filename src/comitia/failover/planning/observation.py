@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 import msgspec
 
-from comitia.failover.planning.position import Position
+from comitia.failover.planning.position import GtidRange, Position
 from comitia.failover.planning.topology import Policy
 
 SemiSync = Literal["off", "lenient", "strict"]
@@ -52,10 +52,13 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     origin: str = ""
     """What marks its own transactions in a GTID: MySQL's server UUID, or MariaDB's server ID."""
     version: tuple[int, ...] = ()
-    crash: int = 0
-    """Grows with each crash after which the server may have truncated its binary log."""
+    mariadb: bool = False
     truncates: bool = False
-    """Whether a crash makes it drop the commits that wait for an acknowledgement."""
+    """Whether it has started with a setting with which recovery cuts the last commits from its
+    binary log, even acknowledged ones.  Earlier releases required MariaDB's `init_rpl_role`.
+    """
+    crash: int = 0
+    """Grows with each crash of a MariaDB server."""
     skipped_id: str = ""
     """Its server ID, if it skips the transactions with that ID unless it acknowledges them."""
     renumbered: bool = False
@@ -70,7 +73,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     unfit: str = ""
     """The setting that keeps it from being a primary."""
     blocked: str = ""
-    """What would make its promotion fail for now, such as the lock of a running backup."""
+    """What would make its promotion fail although its applier works: the lock of a backup."""
     unlogged: bool = False
     """Whether its binary log has failed, so that it commits without a GTID and without waiting."""
 
@@ -87,11 +90,19 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     connected: bool = False
     applying: bool = False
     """Whether its SQL thread runs."""
+    delayed: bool = False
+    """Whether its applier holds transactions back on purpose."""
+    awaits_lock: bool = False
+    """Whether its applier waits for a client's lock, in a way that the controllers can end."""
+    stalled: bool = False
+    """Whether its applier has long had work without advancing.  The `Tracker` sets this."""
     discards: bool = False
     """Whether starting either thread would discard its relay log."""
     heartbeats: int = 0
     offset: int = 0
     """How far it has read its source's log.  Nothing else moves during a long transaction."""
+    read_up_to: tuple[str, int] = ("", 0)
+    """The file of its source's log that it is reading, and the offset in that."""
     acknowledges: bool = False
     lapsed: bool = False
     """Whether it is set to acknowledge, but its present connection does not."""
@@ -136,6 +147,27 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         return self.executed if self.discards else self.executed | self.received
 
     @property
+    def keeps_commits(self) -> bool:
+        """Whether it is a MariaDB server whose recovery keeps its whole binary log."""
+        return self.mariadb and not self.truncates
+
+    @property
+    def stall(self) -> str:
+        """Why its applier does not advance; empty if it does."""
+        if self.awaits_lock:
+            return "its applier waits for a lock, such as that of a dump"
+        return "its applier has work, but does not advance" if self.stalled else ""
+
+    def serves(self, wanted: GtidRange) -> bool:
+        """Return whether its binary log has the domain of `wanted`.
+
+        MariaDB's position also names the domains of earlier sources, and a replica that lacks one
+        of those connects without an error.
+        """
+        listed = self.binary_log.listed.ranges
+        return not wanted.domain or any(each.domain == wanted.domain for each in listed)
+
+    @property
     def progress(self) -> tuple[object, ...]:
         """Changes whenever it hears from its source."""
         return self.heartbeats, self.offset, self.received
@@ -158,6 +190,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """The servers that have long answered probes only with errors, as with a full disk."""
     denying: frozenset[str] = frozenset()
     """Those of them that do not know the controllers' account or password."""
+    occupied: frozenset[str] = frozenset()
+    """The servers that answer, but have been executing an action for `Policy.silence_ms`."""
     deaf: frozenset[str] = frozenset()
     """The replicas that have not heard from their source for `Policy.silence_ms`."""
     confirmed: bool = True
@@ -172,6 +206,10 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """The error of each server whose last action has lately failed."""
     versions: Mapping[str, tuple[int, ...]] = {}
     """The version that each server had when it last answered."""
+    began_ms: Mapping[str, int] = {}
+    """For each server, a time before its observation began."""
+    unchanged_ms: Mapping[str, int] = {}
+    """For each server, a time by which it had its present process and transactions."""
 
 
 @dataclass
@@ -190,6 +228,21 @@ class _Contact:
     failure: str = ""
     acted_ms: int = 0
     applier_failed: bool = False
+    acting_ms: int | None = None
+    began_ms: int = 0
+    unchanged_ms: int = 0
+    backlogs: dict[object, int] = field(default_factory=dict)
+    """Since when the applier has had work at its present position, for each replication domain."""
+
+    def stalled_ms(self, found: Observation, now_ms: int) -> int:
+        """Record how far the applier is; return how long it has had work without advancing."""
+        works, executed = found.applying and not found.delayed, found.executed
+        positions = [
+            (lacking.domain, *(each for each in executed.ranges if each.domain == lacking.domain))
+            for lacking in (executed.lacking(found.received) if works else ())
+        ]
+        self.backlogs = {each: self.backlogs.get(each, now_ms) for each in positions}
+        return now_ms - min(self.backlogs.values(), default=now_ms)
 
     def with_lasting_error(self, found: Observation) -> Observation:
         """Keep the error of a thread until it advances: each attempt clears it for a moment."""
@@ -218,7 +271,7 @@ class Tracker:
     """Turns the results of probes, and the time between them, into a `Survey`."""
 
     def __init__(self, policy: Policy, now_ms: int) -> None:
-        self._silence_ms = policy.silence_ms
+        self._silence_ms, self._stuck_ms = policy.silence_ms, policy.stuck_ms
         self._stall_ms = policy.stuck_ms - TEST_WRITE_MS
         self._contacts = {name: _Contact(now_ms, now_ms, now_ms, now_ms) for name in policy.servers}
         self._probe: Position | None = None
@@ -231,6 +284,13 @@ class Tracker:
         """Record the result of a probe."""
         contact = self._contacts[name]
         last, found = contact.observation, contact.with_lasting_error(found)
+        # A large transaction gets more time than a lock, behind which the applier does no work.
+        patience_ms = min(self._silence_ms, self._stuck_ms) if found.awaits_lock else self._stuck_ms
+        if contact.stalled_ms(found, now_ms) > patience_ms:
+            found = msgspec.structs.replace(found, stalled=True)
+        if last is None or (last.boot, last.known) != (found.boot, found.known):
+            contact.unchanged_ms = now_ms
+        contact.began_ms, contact.acting_ms = contact.observed_ms, None
         if (
             last is None
             or (last.source, last.receiving) != (found.source, found.receiving)
@@ -250,7 +310,8 @@ class Tracker:
 
     def acting(self, name: str) -> None:
         """Record that an action begins on `name`, which outdates its observation."""
-        self._contacts[name].outdated = True
+        contact = self._contacts[name]
+        contact.outdated, contact.acting_ms = True, contact.answered_ms
 
     def acted(self, name: str, failure: str, now_ms: int) -> None:
         """Record that an action on `name` has ended, with the error `failure` or with none."""
@@ -260,7 +321,7 @@ class Tracker:
     def failed(self, name: str, refused: bool) -> None:
         """Record that the connection to `name` has failed."""
         contact = self._contacts[name]
-        contact.outdated, contact.refused = True, refused
+        contact.outdated, contact.refused, contact.acting_ms = True, refused, None
 
     def answered(self, name: str, now_ms: int, denied: bool = False) -> None:
         """Record that `name` lives: it has ended an action, failed a probe, or `denied` a login."""
@@ -292,6 +353,12 @@ class Tracker:
             silent=frozenset(silent),
             failing=frozenset(failing),
             denying=frozenset(name for name in failing if self._contacts[name].denied),
+            occupied=frozenset(
+                name
+                for name, each in self._contacts.items()
+                if each.acting_ms is not None
+                and now_ms - each.acting_ms >= self._silence_ms > now_ms - each.answered_ms
+            ),
             deaf=frozenset(deaf),
             advancing=frozenset(
                 n
@@ -302,6 +369,8 @@ class Tracker:
             stuck=stuck,
             probes={name: each.probe for name, each in self._contacts.items() if each.probe},
             versions={n: c.observation.version for n, c in self._contacts.items() if c.observation},
+            began_ms={name: each.began_ms for name, each in self._contacts.items()},
+            unchanged_ms={name: each.unchanged_ms for name, each in self._contacts.items()},
             failures={
                 name: each.failure
                 for name, each in self._contacts.items()

@@ -89,6 +89,7 @@ class Planner(Promotion):
             primary=roots[0],
             boot=found.boot,
             crash=found.crash,
+            keeps_commits=found.keeps_commits,
             floor=(found.logged,),
             terms=self.terms_with(found),
         )
@@ -169,6 +170,38 @@ class Planner(Promotion):
             return ""
         return self._repair_advice() or "no server in reach may be promoted"
 
+    def promotion_advice(self) -> str:
+        """Return the operator's choices if no failover can prove that it loses nothing."""
+        change, old = self.topology.change, self.topology.primary
+        if not old or self.primary_can_testify() or self.unlogged_writes():
+            return ""
+        if change is not None and change.stage in ("fence", "drain"):
+            fenced = change.stage == "drain"
+            holds = any(self._holds(self.seen[name]) for name in self.candidates(change.target))
+            undecidable = not change.lose_writes and (
+                not holds if fenced else self.missing_witness()
+            )
+        else:
+            undecidable = self.cause() and self.missing_witness()
+        able = [name for name, found in self.seen.items() if not (found.unlogged or found.damaged)]
+        if not (undecidable and able) or any(map(self.busy, self.policy.servers)):
+            return ""
+        best = max(able, key=self._completeness)
+        waiting = "" if old in self.seen else f"nothing is lost if {old} returns intact; otherwise "
+        return (
+            f"{waiting}{best} has the most writes in reach, and this gives up any others: "
+            f"comitia mysql promote {best} --lose-writes"
+        )
+
+    def _completeness(self, name: str) -> tuple[object, ...]:
+        """Return a key by which the server whose promotion loses the least is the greatest."""
+        found = self.seen[name]
+        sound = not (self.errant(name) or self.gap(name))
+        kept = found.executed if found.error else found.held
+        includes = sum(not kept.lacking(each.held) for each in self.seen.values())
+        beside = self.same_site(name, self.topology.primary)
+        return sound, includes, not self.objection(name), not self.hindrance(name), beside
+
     def cooldown_left_ms(self, cause: Cause) -> int:
         """Return how much longer the last failover with `cause` forbids another."""
         last_ms = dict(self.topology.failovers).get(cause)
@@ -224,7 +257,7 @@ class Planner(Promotion):
         self._require_known(target)
         old = self.topology.primary
         if target not in self.seen:
-            raise Refused(f"{target} does not answer")
+            raise Refused(f"{target} {self.absence(target)}")
         if self.primary is not None and self.topology.change is None and not self.cause():
             raise Refused(f"the primary {old} works; comitia mysql switch changes it without loss")
         if self.seen[target].unlogged:
@@ -270,7 +303,7 @@ class Planner(Promotion):
         """Allow the data of the diverged or broken replica `target` to be replaced."""
         self._require_replica(target)
         if target not in self.seen:
-            raise Refused(f"{target} does not answer")
+            raise Refused(f"{target} {self.absence(target)}")
         if not (self.diverged(target) or self.gap(target) or self.seen[target].error):
             raise Refused(f"{target} has neither diverged nor a gap or a replication error")
         if not (self.seen[target].clones or self.policy.hook):

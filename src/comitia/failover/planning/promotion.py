@@ -55,6 +55,8 @@ class Promotion(Changes, Upkeep):
         failure = self.survey.failures.get(name, "")
         # A new leader of the controllers tries once itself, however long the stage has lasted.
         hangs = self.overdue(change) and self.unobservable(name)
+        if name in self.survey.occupied:  # it gets as much time as a silent one
+            hangs = hangs or self.elapsed_ms(change) >= 4 * self.policy.silence_ms
         if not (hangs or (failure and self.elapsed_ms(change) >= RETRY_MS)):
             return None
         if change.lose_writes or (found and not (found.read_only or found.source)):
@@ -67,6 +69,6 @@ class Promotion(Changes, Upkeep):
         for other in sorted(others, key=lambda n: bool(self.seen[n].source)):
             allowed = other in self.candidates("" if self.seen[other].source else other)
             if allowed and self._holds(self.seen[other]) and not self.hindrance(other):
-                text = f"the promotion of {name} is undone: {failure or 'it does not answer'}"
+                text = f"the promotion of {name} is undone: {failure or f'it {self.absence(name)}'}"
                 return self.begin("fence", text, other)
         return None

@@ -8,7 +8,7 @@ from operator import or_
 from msgspec.structs import replace
 
 from comitia.failover.planning.ack_set import AckSet
-from comitia.failover.planning.actions import Arm, Evict, Plan
+from comitia.failover.planning.actions import Acknowledge, Arm, Evict, Plan
 from comitia.failover.planning.observation import Observation
 from comitia.failover.planning.position import Position
 
@@ -137,6 +137,23 @@ class Protection(AckSet):
         """Return whether a replica is past the floor without listing it, as after a restore."""
         floor, executed = self.topology.floor, found.executed
         return not all(map(executed.covers, floor)) and not any(map(executed.lacking, floor))
+
+    def _acknowledge(self, primary: Observation) -> Acknowledge | None:
+        """End the wait for an acknowledgement that will never come.
+
+        A replica does not acknowledge what it had received before it connected.  A later commit
+        would answer those too, but all clients may be waiting, and on MariaDB two waiting groups
+        keep all others out of the log.
+        """
+        name = self.topology.primary
+        if not (primary.waiting and self.precedes_primary(name)):
+            return None
+        for member in self.topology.ack_set:
+            if self.acknowledging(member.name) and self.precedes_primary(member.name):
+                found = self.seen[member.name]
+                if found.boot == member.boot and found.known.covers(primary.logged):
+                    return Acknowledge(name, *found.read_up_to)
+        return None
 
     def _arm(self, primary: Observation) -> Arm | None:
         topology = self.topology

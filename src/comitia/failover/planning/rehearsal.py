@@ -37,12 +37,17 @@ def rehearse(now: Planner) -> Rehearsal:
     ready = taken_over(now)
     outcome = _fail_over(ready)
     obstacles, remarks = [*_foreign_transactions(now), *outcome.obstacles], _limits(now)
-    if len(obstacles) > len(outcome.obstacles) and not now.primary.truncates:
+    if len(obstacles) > len(outcome.obstacles) and not now.primary.mariadb:
         remarks.append(
             "if such transactions have changed no data, commit empty ones with their GTIDs on "
             f"{now.topology.primary}; otherwise restore that replica from a backup of the primary"
         )
     remarks += outcome.remarks
+    replicas = [name for name in now.candidates() if name in now.replicas]
+    obstacles += filter(None, map(now.migration_advice, replicas))
+    lag_s = min((now.seen[name].lag_s for name in replicas), default=0)
+    if outcome.candidate and 1000 * lag_s >= now.policy.stuck_ms:
+        remarks.append(f"a replica must first catch up, and each is at least {lag_s} s behind")
     for name in filter(ready.acknowledging, ready.topology.members if outcome.candidate else ()):
         obstacles += _fail_over(ready, name).obstacles
     busy = filter(now.busy, now.policy.servers)
@@ -102,8 +107,8 @@ def _fail_over(before: Planner, last_receiver: str = "") -> Rehearsal:
 def why_stopped(planner: Planner, name: str) -> str:
     """Return why the planner has come to rest without a working replication on `name`."""
     if name not in planner.seen:
-        return _rebuild_failure(planner, name) or "it does not answer"
-    if planner.seen[name].waiting or planner.diverged(name):
+        return _rebuild_failure(planner, name) or f"it {planner.absence(name)}"
+    if planner.seen[name].waiting or planner.may_have_diverged(name):
         return "it has transactions that the primary lacks"
     return planner.flaw(name) or planner.hindrance(name) or "it does not reach its source"
 

@@ -64,7 +64,20 @@ class Situation:
 
     def unobservable(self, name: str) -> bool:
         """Return whether `name` is unreachable, or alive but unable to tell its state."""
-        return self.unreachable(name) or name in self.survey.failing
+        survey = self.survey
+        return self.unreachable(name) or name in survey.failing or name in survey.occupied
+
+    def absence(self, name: str) -> str:
+        """Return why there is no observation of `name`, as the predicate of a sentence."""
+        occupied = name in self.survey.occupied
+        return (
+            "is still executing a statement of the controllers" if occupied else "does not answer"
+        )
+
+    def precedes_primary(self, name: str) -> bool:
+        """Return whether `name` had its process and transactions before the primary was probed."""
+        survey = self.survey
+        return survey.unchanged_ms.get(name, -1) < survey.began_ms.get(self.topology.primary, 0)
 
     def hears(self, name: str) -> bool:
         """Return whether the replica `name` gets events or heartbeats from its source."""
@@ -100,8 +113,28 @@ class Situation:
         kept = any(each.covers(found.written) for each in self.topology.floor)
         return name != self.topology.primary and (found.damaged or not kept)
 
+    def unserved(self, name: str) -> Position:
+        """Return what a failover would require of `name`, although the primary cannot send it."""
+        if (primary := self.primary) is None:
+            return Position()
+        lacking = self.seen[name].held.lacking(reduce(or_, self.topology.floor, primary.logged))
+        return Position.of(each for each in lacking if not primary.serves(each))
+
     def diverged(self, name: str) -> bool:
-        """Return whether the replica `name` has any transaction that the primary lacks."""
+        """Return whether the replica `name` is known to have a transaction that the primary lacks.
+
+        Writes of the primary itself prove that only if it was probed after they had arrived.
+        """
+        if not self.may_have_diverged(name):
+            return False
+        if self.primary is None or self.errant(name) or self.precedes_primary(name):
+            return True
+        logged, origin = self.primary.logged, self.primary.origin
+        tips = self.seen[name].known.tips()
+        return not all(logged.contains(each) or each.written_by(origin) for each in tips)
+
+    def may_have_diverged(self, name: str) -> bool:
+        """Return whether the replica `name` has more than the primary's last observation."""
         if self.errant(name):
             return True
         if self.primary is None or name in self.topology.members or self.receives(name):
@@ -126,7 +159,7 @@ class Situation:
         its old writes after newer ones.  With the old ID, the gap stays until it is found.
         """
         found, primary = self.seen[name], self.primary
-        if found.truncates or primary is None or not primary.origin:
+        if found.mariadb or primary is None or not primary.origin:
             return self.lacks_own_writes(name)
         replicates = found.managed and found.applying
         if found.renumbered or replicates or found.binary_log.fetched.ranges:
@@ -144,11 +177,11 @@ class Situation:
         # Filters and the like leave gaps on purpose, and bar the promotion by themselves.
         if name == self.topology.primary or found.unfit or found.unlogged:
             return Position()
-        if found.truncates and primary is None:
+        if found.mariadb and primary is None:
             return mariadb_gap(found, reduce(or_, floor, Position()), Position())
         if primary is None:
             return Position()  # MySQL's position shows the gap, so it does not cover the floor
-        if found.truncates:
+        if found.mariadb:
             return mariadb_gap(found, primary.logged, primary.binary_log.listed)
         # Only the floor's first part is a position that the primary has had.
         gap = mysql_gap(found, primary.origin, (*floor[:1], primary.executed))
@@ -163,7 +196,7 @@ class Situation:
 
     def terms_with(self, new: Observation) -> tuple[Term, ...]:
         """Return `Topology.terms` for the new primary `new`."""
-        if new.truncates:
+        if new.mariadb:
             return ()  # MariaDB numbers the transactions of all origins in one sequence
         terms = dict.fromkeys((*self._terms_in(new), Term(new.origin, new.logged)))
         return tuple(terms)[-TERMS_KEPT:]
@@ -185,7 +218,7 @@ class Situation:
         known = {each.domain or each.origin for each in found.executed.ranges}
         if all((each.domain or each.origin) in known for each in found.executed.lacking(oldest)):
             return ""
-        variable = "gtid_slave_pos" if found.truncates else "gtid_purged"
+        variable = "gtid_slave_pos" if found.mariadb else "gtid_purged"
         return f"it replicates by file and offset, and its {variable} lacks older transactions"
 
     def _twin(self, name: str) -> str:
@@ -208,7 +241,7 @@ class Situation:
         if name != self.topology.primary and (gap := self.unplaced(name) or self.gap(name)):
             return gap
         if twin := self._twin(name):
-            return f"it has the {'server_id' if found.truncates else 'server_uuid'} of {twin}"
+            return f"it has the {'server_id' if found.mariadb else 'server_uuid'} of {twin}"
         if found.unfit or found.error:
             return found.unfit or f"its replication has failed: {found.error}"
         if found.unlogged:
@@ -232,7 +265,8 @@ class Situation:
 
     def hindrance(self, name: str) -> str:
         """Return why statements on `name` are likely to fail for now."""
-        return self.seen[name].blocked or self.survey.failures.get(name, "")
+        found = self.seen[name]
+        return found.blocked or found.stall or self.survey.failures.get(name, "")
 
     def may_acknowledge(self, name: str, primary: str) -> bool:
         """Return whether the operator lets `name` acknowledge the writes of `primary`."""
@@ -268,7 +302,9 @@ class Situation:
         """Return whether the primary still has every write that it has acknowledged."""
         if primary.boot == self.topology.boot:
             return True
-        return primary.crash <= self.topology.crash and not self._has_older_data(primary)
+        # Both processes count: it may have recovered, and then restarted with other settings.
+        kept = self.topology.keeps_commits and primary.keeps_commits
+        return (kept or primary.crash <= self.topology.crash) and not self._has_older_data(primary)
 
     def _has_older_data(self, primary: Observation) -> bool:
         """Return whether a restarted primary lacks what it had, as after a restore."""

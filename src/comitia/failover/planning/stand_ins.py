@@ -20,6 +20,11 @@ MAX_STEPS = 100
 LAST_WRITE = Position((GtidRange("the last write", 1, 1),))
 
 
+def _keeps_applier_running(found: Observation) -> str:
+    """Return why the controllers could not stop the applier; they can end its wait for a lock."""
+    return "" if found.awaits_lock else found.blocked or found.stall
+
+
 class StandIns:
     """The servers and the controllers' log of one rehearsal."""
 
@@ -94,8 +99,10 @@ class StandIns:
         match action:
             case _ if obstacle := actions.channel_obstacle(action, found):
                 self._failures[name] = f"cannot {action}: {obstacle}"
-            case actions.Promote() | actions.Follow(repoint=True) if found.blocked:
+            case actions.Promote() if found.blocked:
                 self._failures[name] = f"cannot {action}: {found.blocked}"
+            case actions.Follow(repoint=True) if hindrance := _keeps_applier_running(found):
+                self._failures[name] = f"cannot {action}: {hindrance}"
             case actions.Fence(_, start_applier):
                 self._change(name, receiving=False, applying=found.applying or start_applier)
             case actions.Apply() if not found.error:
@@ -135,14 +142,15 @@ class StandIns:
     def _fetch(self, name: str) -> None:
         found = self._seen[name]
         if not found.by_file:  # else its position may lack what it will never ask for
-            lacking = found.held.lacking(self._seen[found.source].logged)
+            source = self._seen[found.source]
+            lacking = filter(source.serves, found.held.lacking(source.logged))
             self._change(name, received=found.received | Position.of(lacking))
 
     def _replicate(self) -> None:
         """Let connections come and go, and the appliers finish."""
         for name, found in self._seen.items():
             source = self._seen.get(found.source)
-            if found.applying and not found.drained:
+            if found.applying and not (found.drained or found.stalled):
                 new = Position.of(found.executed.lacking(found.received))
                 listed = BinaryLog(found.binary_log.listed | new, found.binary_log.first)
                 self._change(name, executed=found.held, logged=found.known, binary_log=listed)

@@ -96,6 +96,10 @@ class Topology(msgspec.Struct, frozen=True, kw_only=True):
     """The time of the last automatic failover for each cause."""
     terms: tuple[Term, ...] = ()
     """The last ones, which order the GTIDs of different origins.  Older controllers drop them."""
+    keeps_commits: bool = False
+    """Whether the primary is a MariaDB server that has started without `Observation.truncates`.
+    Older controllers drop this, and then take every crash for a loss of commits.
+    """
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -127,7 +131,9 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
     silence_ms: int = 1250
     """How long a server must be silent before it counts as unreachable."""
     stuck_ms: int = 10_000
-    """How long the primary may fail to commit before it is replaced."""
+    """How long the primary may fail to commit before it is replaced, and an applier to advance
+    before it counts as stalled.
+    """
     switch_ms: int = 10_000
     """The deadline of each stage of a change.  A planned switch is then undone."""
     hook: bool = False

@@ -30,6 +30,9 @@ class Upkeep(Protection):
         topology = self.topology
         if plan := self._protection(primary) or self._raise_floor(primary):
             return plan
+        if primary.keeps_commits and not topology.keeps_commits:
+            text = f"{topology.primary} keeps its commits if it crashes"
+            return self.decide(text, keeps_commits=True)
         if self.answers_alone(primary) and not primary.source:
             return self._keep_closed(primary)
         if primary.read_only or primary.source:
@@ -63,6 +66,8 @@ class Upkeep(Protection):
                 continue
             if member.name not in primary.admitted:
                 return self._remove(member, reason, primary)
+            if plan := self._renew(member, primary):
+                return plan
             # It may only seem dead.  It must be unable to acknowledge before it stops counting.
             actions.setdefault(topology.primary, Evict(topology.primary, member.name))
             leaving.add(member.name)
@@ -76,6 +81,8 @@ class Upkeep(Protection):
         for name, found in self.replicas.items():
             if name not in leaving and (action := self._correct(name, found, primary)):
                 actions.setdefault(action.server, action)
+        if acknowledge := self._acknowledge(primary):
+            actions.setdefault(acknowledge.server, acknowledge)
         return Plan(actions=tuple(actions.values()))
 
     def _admissible(self) -> tuple[str, ...]:
@@ -118,7 +125,7 @@ class Upkeep(Protection):
         during its maintenance, which is when administrators restore it.
         """
         member = name in self.topology.members
-        if found.waiting or not found.read_only or self.diverged(name):
+        if found.waiting or not found.read_only or self.may_have_diverged(name):
             return None
         if self._cannot_reconnect(name):
             return None  # a new connection could not fill the gap, so that stays visible
@@ -126,8 +133,8 @@ class Upkeep(Protection):
             stop = found.receiving and not member
             return Mark(name, stop) if found.source and (stop or not found.marked) else None
         # Outside of maintenance, MariaDB fetches its own writes as a member of the ack set.
-        if self.may_skip(name) and (not found.truncates or self.role(name) == "maintenance"):
-            if found.truncates and found.acknowledges:
+        if self.may_skip(name) and (not found.mariadb or self.role(name) == "maintenance"):
+            if found.mariadb and found.acknowledges:
                 return None
             return Fence(name, start_applier=False) if found.receiving else Renumber(name)
         return None
@@ -139,15 +146,15 @@ class Upkeep(Protection):
             return self._demote(name, found)
         if self._needs_rebuild(name) and not member:
             return Rebuild(name, topology.primary)
-        if self.diverged(name) and not (member and self._can_resume(name)):
-            return None
+        if self.may_have_diverged(name) and not (member and self._can_resume(name)):
+            # While it copies another replica, it may be ahead of every probe of the primary.
+            moves = found.receiving and found.source != topology.primary
+            return Fence(name, start_applier=False) if moves and not self.diverged(name) else None
         if not member and (self.gap(name) or self.unplaced(name)):
             return None
         if not member and self.lacks_own_writes(name):  # it must wait until it is a member
             start = not found.applying and bool(found.error or found.discards or not found.drained)
             return Fence(name, start) if found.receiving or start else None
-        if not member and self._chained(found, name):
-            return None
         if not member and self._astray(found):
             return Fence(name, start_applier=False)  # only then is it known whether it has diverged
         if name not in primary.admitted and (member or not found.acknowledges):
@@ -187,15 +194,3 @@ class Upkeep(Protection):
             # the leader of a group answers the others with success.  A crash drops them all.
             return Restart(name) if self.policy.hook else None
         return Demote(name, disconnect=not found.source, force=bool(found.waiting))
-
-    def _chained(self, found: Observation, name: str) -> bool:
-        """Return whether `name` copies another replica that works, as its operator has set up."""
-        source = found.source
-        return (
-            source != self.topology.primary
-            and found.applying
-            and self.hears(name)
-            and source in self.policy.servers
-            and not self.unreachable(source)
-            and (source not in self.seen or self.follows(source))
-        )

@@ -18,6 +18,7 @@ _UNSAFE_TABLES = """
     FROM information_schema.tables WHERE engine != 'InnoDB'
     AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
 """
+_MEMORY_TABLES = _UNSAFE_TABLES + " AND engine = 'MEMORY'"
 _UNCLONED_TABLES = """
     SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') AS name
     FROM information_schema.tables
@@ -118,6 +119,9 @@ def _findings(db: Connection, primary: bool) -> Iterator[Finding]:
         "these events come from an earlier primary, and run nowhere": dormant,
         "a crash or a failover may lose writes to tables outside InnoDB": [
             row["name"] for row in db.rows(_UNSAFE_TABLES)
+        ],
+        "a restarted replica may log a write when it opens these tables, and so diverge": [
+            row["name"] for row in db.rows(_MEMORY_TABLES)
         ],
         "a failover waits while replicas scan these tables, which have no unique key": [
             row["name"] for row in db.rows(_KEYLESS_TABLES)

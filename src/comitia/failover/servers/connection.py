@@ -9,6 +9,7 @@ import hmac
 import re
 import socket
 import ssl
+import struct
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -26,6 +27,7 @@ TOO_MANY_CONNECTIONS = 1040
 NO_TABLE = (1049, 1146)
 _INSECURE = 3159
 _ERROR, _CLIENT_SSL = b"\xff", 1 << 11
+_BINLOG_DUMP, _NON_BLOCKING, _NO_SERVER_ID = 0x12, 1, 0
 _CLIENT_ERRORS = range(2000, 3000)
 _DISCONNECTING = (1053, 1927, 4031)
 """The errors with which a server announces that it closes the connection."""
@@ -164,6 +166,18 @@ class Connection:
         """Execute `statements` one after the other."""
         for statement in statements:
             self.rows(statement)
+
+    def request_log(self, log: str, offset: int) -> None:
+        """Ask for the binary log from `offset` of the file `log`, and hang up once it arrives."""
+        request = struct.pack("<IHI", offset, _NON_BLOCKING, _NO_SERVER_ID) + log.encode()
+        driver: Any = self._driver  # it has no public method for this command
+        try:
+            driver._execute_command(_BINLOG_DUMP, request)
+            driver._read_packet()
+        except (pymysql.Error, OSError) as error:
+            raise _translated(error) from error
+        finally:
+            self.abort()  # the server would log COM_QUIT as a malformed acknowledgement
 
     def fileno(self) -> int:
         """Return a descriptor that becomes readable when the server closes the idle connection."""

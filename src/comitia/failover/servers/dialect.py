@@ -25,6 +25,11 @@ AUDIT_S = 60.0
 UNKNOWN_THREAD, LOCK_WAIT_TIMEOUT = 1094, 1205
 SETTLE_S = 0.1
 """The time for the writes that a failed `SET read_only` has held back."""
+ACKNOWLEDGE_S = 5.0
+_AS_ACKNOWLEDGING_REPLICA = (
+    "SET @rpl_semi_sync_slave = 1, @rpl_semi_sync_replica = 1, @mariadb_slave_capability = 4, "
+    "@master_binlog_checksum = @@binlog_checksum, @source_binlog_checksum = @@binlog_checksum"
+)
 
 
 def awaits_replica(session: Row) -> bool:
@@ -71,6 +76,8 @@ class Dialect(Observer):
                 self._evict(action.replica)
             case actions.Arm():
                 self._arm(action.strict)
+            case actions.Acknowledge():
+                self._acknowledge(action.log, action.offset)
             case actions.Renumber():
                 self._renumber(action.server, found)
             case actions.Mark():
@@ -229,7 +236,13 @@ class Dialect(Observer):
         self._start_receiver(action.acknowledge)
 
     def _stop_replication(self, found: Observation) -> None:
-        """Stop receiving and applying, before the relay log is discarded."""
+        """Stop receiving and applying, before the relay log is discarded.
+
+        The statement waits for the applier's transaction, and that may wait for the end of a dump.
+        Killing the applier rolls it back, and the replica fetches it again.
+        """
+        for thread in self._appliers_behind_locks():
+            self._kill(thread)
         self.db.run(f"STOP {self.REPLICA}")
 
     def _source_options(self, name: str, source: Address) -> dict[str, object]:
@@ -277,6 +290,22 @@ class Dialect(Observer):
             *([] if strict else [f"SET GLOBAL {source}_enabled = 0"]),  # wakes waiting commits
             f"SET GLOBAL {source}_enabled = 1",
         )
+
+    def _acknowledge(self, log: str, offset: int) -> None:
+        """Ask for the log as an acknowledging replica: the server then takes all before `offset`
+        for received.  A replica that asks by GTID names no offset.
+        """
+        try:
+            with Connection(self.db.address, self.db.login, ACKNOWLEDGE_S) as reader:
+                session = reader.value("SELECT CONNECTION_ID()")
+                reader.run(_AS_ACKNOWLEDGING_REPLICA)
+                reader.request_log(log, offset)
+        except ConnectionLost as error:
+            raise ServerError(0, str(error)) from error
+        # A probe would take that session for a foreign replica that acknowledges.
+        deadline_s = time.monotonic() + ACKNOWLEDGE_S
+        while time.monotonic() < deadline_s and any(r["Id"] == session for r in self.sessions()):
+            time.sleep(SETTLE_S)
 
     def _set_password(self, account: tuple[str, str], password: str) -> None:
         """Create or change `account`, even if a policy forbids setting a password again."""

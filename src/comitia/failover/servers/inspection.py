@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from comitia.failover.planning.observation import Observation, Survey
+from comitia.failover.planning.observation import Observation, Survey, Tracker
 from comitia.failover.planning.planner import Planner
 from comitia.failover.planning.rehearsal import Rehearsal, rehearse, taken_over, why_stopped
 from comitia.failover.planning.topology import Policy, Role, Topology
-from comitia.failover.report import unintended_flaw
+from comitia.failover.report import own_writes_advice, unintended_flaw
 from comitia.failover.servers.audit import audit
 from comitia.failover.servers.connection import Connection, ConnectionLost, Login, Row, ServerError
 from comitia.failover.servers.dialect import Dialect
@@ -27,6 +27,7 @@ from comitia.system.addresses import Address
 TIMEOUT_S = 10.0
 ARRIVAL_S = 0.5
 """The time that a write is given to reach the replicas."""
+WATCH_MS = 100
 MIN_FREE_PERCENT = 10
 
 
@@ -61,7 +62,7 @@ def inspect_servers(
     seen, findings = _observe_all(servers, login, audited)
     if len(seen) < len(servers):
         return Inspection(findings)
-    if len({each.truncates for each in seen.values()}) > 1:
+    if len({each.mariadb for each in seen.values()}) > 1:
         findings[policy.servers[0]].append(Finding("MySQL and MariaDB cannot be mixed", ""))
         return Inspection(findings)
     plan = Planner(Topology(), Survey(now_ms=0, seen=seen), policy).plan()
@@ -69,7 +70,8 @@ def inspect_servers(
         findings[policy.servers[0]].append(Finding(plan.obstacle, ""))
         return Inspection(findings)
     topology = plan.decision.topology
-    planner = Planner(topology, _survey_again(servers, login, seen, topology.primary), policy)
+    survey = _survey_again(servers, login, seen, topology.primary, policy)
+    planner = Planner(topology, survey, policy)
     for name, finding in foresee_takeover(planner):
         if not any(
             each.blocking and each.text.partition(";")[0] in finding.text for each in findings[name]
@@ -82,7 +84,11 @@ def inspect_servers(
 
 
 def _survey_again(
-    servers: Mapping[str, Address], login: Login, seen: Mapping[str, Observation], primary: str
+    servers: Mapping[str, Address],
+    login: Login,
+    seen: Mapping[str, Observation],
+    primary: str,
+    policy: Policy,
 ) -> Survey:
     """Observe the replicas when they should have what the primary had, and the primary last."""
     before, seen = seen[primary], dict(seen)
@@ -92,18 +98,32 @@ def _survey_again(
     for name in (*replicas, primary):
         try:
             with Connection(servers[name], login, TIMEOUT_S) as connection:
-                seen[name] = dialect_of(connection, servers).observe(name)
+                seen[name] = _watch_applier(dialect_of(connection, servers), name, policy)
         except (ConnectionLost, ServerError):
             continue  # its first observation is only a moment older
     for name in replicas:
         found = seen[name]
         # Without test writes, an idle primary has no later transaction that would prove a gap.
         current = found.connected and before.written.ranges and found.held.covers(before.written)
-        if current and not (found.unfit or found.truncates) and found.drained:
+        if current and not (found.unfit or found.mariadb) and found.drained:
             seen[name] = replace(
                 found, marked=found.marked or not found.held.covers(before.executed)
             )
     return Survey(now_ms=0, seen=seen, probes=dict.fromkeys(replicas, before.executed))
+
+
+def _watch_applier(session: Dialect, name: str, policy: Policy) -> Observation:
+    """Observe `name` until its applier has no work, advances, or counts as stalled."""
+    tracker, found = Tracker(policy, 0), session.observe(name)
+    executed, now_ms = found.executed, 0
+    while found.applying and not (found.drained or found.delayed or found.stalled):
+        time.sleep(WATCH_MS / 1000)
+        now_ms += WATCH_MS
+        tracker.observed(name, session.observe(name), now_ms)
+        found = tracker.survey(now_ms, confirmed=True, stuck=False).seen.get(name, found)
+        if found.executed != executed:
+            break
+    return found
 
 
 def foresee_takeover(now: Planner) -> Iterator[tuple[str, Finding]]:
@@ -112,6 +132,7 @@ def foresee_takeover(now: Planner) -> Iterator[tuple[str, Finding]]:
     for name, found in now.replicas.items():
         works = after.hears(name) and after.seen[name].applying
         if flaw := unintended_flaw(now, name):
+            flaw = (now.errant(name) and own_writes_advice(found)) or flaw
             yield name, Finding(f"it can never be promoted: {flaw}", "")
         elif not works and (found.applying or now.role(name) != "delayed"):
             text = f"it would not replicate under the controllers: {why_stopped(after, name)}"
@@ -120,6 +141,8 @@ def foresee_takeover(now: Planner) -> Iterator[tuple[str, Finding]]:
             yield name, Finding(f"the controllers cannot manage it: {found.foreign_channel}", "")
         elif now.diverged(name):
             yield name, Finding("it has transactions that the primary lacks", "")
+        if found.stalled:
+            yield name, Finding(found.stall, "", blocking=False)
         if not found.read_only:
             yield name, Finding("the controllers will make it read-only", "", blocking=False)
 
@@ -137,14 +160,15 @@ def check_new_server(
     if primary not in seen:
         return f"the primary {primary} does not answer"
     found = seen[name]
-    if found.truncates != seen[primary].truncates:
+    if found.mariadb != seen[primary].mariadb:
         return "MySQL and MariaDB cannot be mixed"
     if found.source and found.source not in servers:
         return f"it replicates from {found.source}, which is not among the servers"
     if not found.source and not found.read_only:
         return "it takes writes and replicates from no server; a new server must be read-only"
     if not seen[primary].logged.covers(found.written if found.source else found.logged):
-        return f"it has transactions that the primary lacks ({found.logged})"
+        surplus = f"it has transactions that the primary lacks ({found.logged})"
+        return own_writes_advice(found) or surplus
     if found.unfit and role == "candidate":
         return f"{found.unfit}; if that is intended, give it a --role"
     return ""

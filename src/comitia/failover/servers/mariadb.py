@@ -68,6 +68,7 @@ class MariaDb(Dialect):
     RESERVED_CONNECTION = "CONNECTION ADMIN"
     READABLE = ("mysql.global_priv",)
 
+    _truncates = True
     _crash: int | None = None
     _first: tuple[set[str], Position] | None = None
     """The first transactions of the binary log, and the origins that it listed at the time."""
@@ -86,19 +87,33 @@ class MariaDb(Dialect):
             yield Finding("no replica can connect while all connections are in use", fix, False)
         yield from self._require("log_slave_updates", "ON", "no replica could follow it")
         yield from self._require("gtid_strict_mode", "ON", "diverged replicas would go unnoticed")
-        # The server does not show skip_slave_start, so one setting stands for all of the start.
-        role = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_status'")[0]["Value"]
-        if not (prepared := role != "AUTH_MASTER"):
-            text = "after a crash it would keep unacknowledged commits, and could not rejoin"
-            yield Finding(text, "init_rpl_role = SLAVE", False)
+        yield from self._check_start()
+
+    def _check_start(self) -> Iterator[Finding]:
+        """Check the settings that matter when the server starts, and renew `_truncates`."""
+        rows = self.db.rows(
+            "SELECT LOWER(variable_name) AS name FROM information_schema.system_variables "
+            "WHERE variable_name IN ('READ_ONLY', 'RPL_SEMI_SYNC_SLAVE_ENABLED') "
+            "AND global_value_origin = 'SQL'"
+        )
+        # Once a statement has set a variable, the server no longer tells its value at the start.
+        changed = {row["name"] for row in rows}
+        role = self.db.rows("SHOW GLOBAL STATUS LIKE 'Rpl_status'")[0]["Value"] != "AUTH_MASTER"
+        # Before 10.11.9, this setting has the effect on recovery that the role has since.
+        enabled = f"{self._replica}_enabled"
+        acknowledges = enabled not in changed and self.variables[enabled] == "ON"
+        self._truncates = role or acknowledges
+        if self._truncates:
+            setting = "init_rpl_role" if role else enabled
+            text = "its recovery from a power cut of all hosts may drop acknowledged writes"
+            yield Finding(text, f"# remove {setting}", False)
+        # The server does not show skip_slave_start, so a setting that it shows stands for it.
+        if not (prepared := role or self.variables["relay_log_recovery"] == "ON"):
             text = "after a restart it may acknowledge writes by itself"
             yield Finding(text, "skip_slave_start = ON", False)
-        origin = self.db.value(
-            "SELECT global_value_origin FROM information_schema.system_variables "
-            "WHERE variable_name = 'READ_ONLY'"
-        )
-        # Once a statement has set it, the server no longer tells its value at the start.
-        if not (prepared if origin == "SQL" else self.variables["read_only"] == "ON"):
+        why = "a crash may leave its relay log damaged"
+        yield from self._require("relay_log_recovery", "ON", why, blocking=False)
+        if not (prepared if "read_only" in changed else self.variables["read_only"] == "ON"):
             yield Finding("after a restart it may take writes alone", "read_only = ON", False)
 
     def _positions(self, channel: Row) -> Positions:
@@ -121,7 +136,6 @@ class MariaDb(Dialect):
 
     def _completed(self, found: Observation, channel: Row) -> Observation:
         purged = self._purged()
-        locked = "backup lock" in (channel.get("replica_sql_running_state") or "")
         if self._crash is None and found.read_only and purged is not None:
             self._crash = self._last_crash()  # on a writable server it would wait for commits
         log = found.binary_log
@@ -131,12 +145,12 @@ class MariaDb(Dialect):
             found,
             binary_log=log,
             crash=self._crash or 0,
-            truncates=True,
+            mariadb=True,
+            truncates=self._truncates,
             offline=not channel and _OFFLINE in self._init_connect(),
             origin=self.variables["server_id"],
             purged=purged or Position(),
             unlogged=purged is None and self.variables["log_bin"] == "ON",
-            blocked="the lock of a backup holds up its applier" if locked else "",
             skipped_id=self.variables["server_id"],
             discards=_would_discard(channel) and not found.drained,
             heartbeats=channel.get("replica_received_heartbeats", 0),

@@ -35,7 +35,7 @@ _WAITING_COORDINATOR = """
 """
 """The applier's coordinator, if it has begun a transaction whose end has not arrived."""
 _BACKUP_LOCKS = """
-    SELECT 1 FROM performance_schema.metadata_locks
+    SELECT object_type AS kind FROM performance_schema.metadata_locks
     WHERE object_type IN ('BACKUP LOCK', 'GLOBAL') AND object_schema IS NULL
         AND lock_type = 'SHARED' AND lock_status = 'GRANTED'
 """
@@ -229,6 +229,11 @@ class MySql(Dialect):
         self.db.run("SET GLOBAL rpl_semi_sync_source_wait_for_replica_count = 1")
         super()._arm(strict)
 
+    def _appliers_behind_locks(self) -> list[int]:
+        # Under LOCK INSTANCE FOR BACKUP, STOP REPLICA fails in any case.
+        locked = any(row["kind"] == "BACKUP LOCK" for row in self.db.rows(_BACKUP_LOCKS))
+        return [] if locked else super()._appliers_behind_locks()
+
     def _stop_replication(self, found: Observation) -> None:
         if not found.connected:
             self.db.run("STOP REPLICA IO_THREAD")
@@ -244,7 +249,8 @@ class MySql(Dialect):
         db = self.db
         for row in db.rows(_WAITING_COORDINATOR):
             # The kill also ends the workers, which may be applying complete transactions.
-            if db.value("SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)", row["received"], _APPLY_S):
+            wait = "SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, %s)"
+            if not self._appliers_behind_locks() and db.value(wait, row["received"], _APPLY_S):
                 return
             self._kill(row["id"])
             # If STOP REPLICA arrives before the thread notices the kill, it waits all the same.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 import zlib
 from collections.abc import Iterator, Mapping
@@ -32,6 +33,7 @@ HEARTBEAT_TABLE = (
 SESSIONS_S = 2.0
 """How long a list of the sessions is reused while no counter suggests that it has changed."""
 _SERVER_THREADS = ("system user", "event_scheduler")
+_LOCK_WAIT = re.compile("Waiting for .* lock")
 
 
 class Finding(msgspec.Struct, frozen=True):
@@ -87,6 +89,7 @@ class Observer:
         self.variables: dict[str, str] = {}
         self.findings: list[Finding] = []
         self._marked = False
+        self._executed = Position()
         self._log_status: Row = {}
         self._privileges: set[str] = set()
         self._readers, self._readers_expiry_s = Readers(), 0.0
@@ -221,7 +224,16 @@ class Observer:
                 replication["lapsed"] = found.acknowledges and not acknowledging
                 replication["acknowledges"] = found.acknowledges or acknowledging
             found = msgspec.structs.replace(found, **replication)
+        before, self._executed = self._executed, found.executed
+        stands = found.applying and found.executed == before and not found.drained
+        if stands and not found.delayed and self._appliers_behind_locks():
+            found = msgspec.structs.replace(found, awaits_lock=True)
         return self._completed(found, channel)
+
+    def _appliers_behind_locks(self) -> list[int]:
+        """Return the applier's threads that wait for a lock, if ending them would let it stop."""
+        threads = (row for row in self.db.rows("SHOW PROCESSLIST") if row["User"] == "system user")
+        return [row["Id"] for row in threads if _LOCK_WAIT.match(row["State"] or "")]
 
     def _channel(self) -> Row:
         """Return the state of the server's replication; empty if it has no source."""
@@ -299,9 +311,11 @@ class Observer:
             "receiving": receiving,
             "connected": channel["replica_io_running"] == "Yes",
             "applying": applying,
+            "delayed": bool(channel["sql_delay"]),
             "error": error,
             "connect_error": channel["last_io_error"] if receiving else "",
             "offset": channel["read_source_log_pos"],
+            "read_up_to": (channel["source_log_file"], channel["read_source_log_pos"]),
             "lag_s": channel["seconds_behind_source"] or 0,
         }
 

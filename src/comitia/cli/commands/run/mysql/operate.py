@@ -70,7 +70,9 @@ def check(
             click.echo(f"✔ {name}")
         for finding in findings:
             click.echo(f"{'✘' if finding.blocking else '!'} {name}: {finding.text}")
-            if finding.fix:
+            if finding.fix.startswith("# remove "):
+                click.echo(f"    remove from [mysqld]: {finding.fix.removeprefix('# remove ')}")
+            elif finding.fix:
                 where = "run" if finding.fix.endswith(";") else "add to [mysqld]"
                 click.echo(f"    {where}: {finding.fix}")
     _print_rehearsal(primary, rehearsal)
