@@ -22,7 +22,7 @@ CATALOGUE: Final = {
     "crash": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS, Tool.APPLICATIONS},
     "restart": {Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
     "power-loss": {Tool.CLUSTER, Tool.APPLICATIONS},
-    "blackout": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE},
+    "blackout": {Tool.SIMULATOR, Tool.CLUSTER, Tool.TORTURE, Tool.SERVERS},
     "crash-at-commit": {Tool.SIMULATOR},
     "outage": {Tool.CLUSTER},
     "zone-loss": {Tool.SIMULATOR, Tool.CLUSTER},
@@ -35,6 +35,8 @@ CATALOGUE: Final = {
     "controller-crash": {Tool.SERVERS},
     "crash-with-lag": {Tool.SERVERS},
     "crash-in-backup": {Tool.SERVERS},
+    "crash-in-dump": {Tool.SERVERS},
+    "report-replica": {Tool.SERVERS},
     # Network.
     "loss": {Tool.SIMULATOR},
     "duplicate": {Tool.SIMULATOR},

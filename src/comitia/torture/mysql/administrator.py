@@ -70,6 +70,10 @@ class Administrator:
         """Allow the next failover at once."""
         self._request("resume")
 
+    def excuse_outage(self) -> None:
+        """Expect no alarm for the time until now, in which no controller has run."""
+        self._alarmed_s = time.monotonic()
+
     def _state(self) -> str:
         return "; ".join(self.report.alarms.values()) or f"no alarm, {self.report.topology}"
 
@@ -87,7 +91,7 @@ class Administrator:
             self.cooldowns += 1
             self.resume()
         for server in self.report.servers:
-            name, remedy, now_s = server.name, self._remedy(server), time.monotonic()
+            name, remedy, now_s = server.name, self._remedy(server, out_of_reach), time.monotonic()
             if remedy is None or name == out_of_reach:
                 self._asked_s.pop(name, None)
             elif now_s - self._asked_s.setdefault(name, now_s) > REACTION_S:
@@ -95,14 +99,24 @@ class Administrator:
                 del self._asked_s[name]
                 remedy(name)
 
-    def _remedy(self, server: ServerReport) -> Callable[[str], None] | None:
+    def _remedy(self, server: ServerReport, out_of_reach: str) -> Callable[[str], None] | None:
         remedies: dict[str, Callable[[str], None]] = {
             "kill -9": self._servers.kill,
-            "restore it from a backup": self._servers.wipe,
+            "restore it from a backup": lambda name: self._restore(name, out_of_reach),
             "comitia mysql rebuild": lambda name: self._request("rebuild", server=name),
         }
         troubles = " ".join(server.troubles)
         return next((remedy for advice, remedy in remedies.items() if advice in troubles), None)
+
+    def _restore(self, name: str, out_of_reach: str) -> None:
+        """Restore `name` from a snapshot of a sound replica, or else from the first backup."""
+        servers = self._servers
+        sound = {each.name for each in self.report.servers if each.role == "acknowledges"}
+        if donors := sound - {out_of_reach, *servers.ended()}:
+            servers.kill(name)
+            servers.restore(name, servers.back_up(min(donors)))
+        else:
+            servers.wipe(name)
 
     def _request(self, verb: str, **fields: object) -> None:
         try:

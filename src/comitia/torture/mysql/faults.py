@@ -24,7 +24,10 @@ RELAYED = ("isolation", "lost-acks", "partition", "bridge", "slow", "large-trans
 FAULTS = (
     *("crash", "restart", "pause", *RELAYED, "crash-with-lag", "full-disk"),
     *("replica-crash", "controller-crash", "crash-in-backup", "old-disk", "transfer"),
+    *("blackout", "crash-in-dump", "report-replica"),
 )
+AT_PRIMARY = ("crash-with-lag", "blackout", "report-replica")
+"""The faults whose victim is always the primary."""
 HOLD_S = 2.0
 """How long a fault lasts from which no failover may follow; silence is noticed sooner."""
 SLOW_BYTES_PER_S, LARGE_BYTES_PER_S = 10_000, 100_000
@@ -48,12 +51,12 @@ class Faults:
         self._controllers, self._servers = controllers, controllers.servers
         self._relays, self._writers, self._administrator = relays, writers, administrator
         self._before, self._victim = Topology(), ""
-        self._restores = 0
+        self._restores = self._report_replicas = 0
 
     def inflict(self, fault: str, victim: str, topology: Topology) -> None:
         """Inflict `fault` on healthy servers that have `topology`."""
         self._before = topology
-        self._victim = topology.primary if fault == "crash-with-lag" else victim
+        self._victim = topology.primary if fault in AT_PRIMARY else victim
         getattr(self, f"_{fault.replace('-', '_')}")(self._victim)
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
@@ -103,6 +106,69 @@ class Faults:
             self._servers.kill(victim)
             time.sleep(HOLD_S)
         self._await_exclusion(victim)
+
+    def _crash_in_dump(self, victim: str) -> None:
+        """A dump locks the tables of a replica, the victim dies, and writes must resume."""
+        name = self._others(victim, self._before.primary)[0]
+        with self._locked([name]):
+            self.wait(lambda: name not in self._administrator.report.topology.members, "its stall")
+            self._crash(victim)
+
+    @contextlib.contextmanager
+    def _locked(self, replicas: list[str]) -> Iterator[None]:
+        """Hold the appliers of `replicas` up, with the lock that a dump takes by default."""
+        tables = f"SHOW TABLES FROM {DATABASE}"
+        self.wait(lambda: all(self._servers.sql(name, tables) for name in replicas), "the table")
+        with contextlib.ExitStack() as stack:
+            for name in replicas:
+                stack.enter_context(self._servers.connect(name)).run(f"LOCK TABLES {TABLE} READ")
+            self.await_writes()
+            yield
+
+    def _blackout(self, victim: str) -> None:
+        """All servers and controllers die together, while only relay logs have the last writes."""
+        servers, controllers = self._servers, self._controllers
+        with self._locked(self._others(self._before.primary)):
+            processes = [*servers.processes.values(), *controllers.processes.values()]
+            for process in processes:
+                process.send_signal(signal.SIGSTOP)  # so that none notices the death of another
+            for process in processes:
+                process.kill()
+                process.wait()
+        servers.start_all()
+        controllers.start_all()
+        self._victim = ""
+        self._administrator.excuse_outage()
+        self.wait(
+            lambda: self._administrator.report.topology.epoch > self._before.epoch, "a primary"
+        )
+
+    def _report_replica(self, victim: str) -> None:
+        """A replica outside the ack set must follow a switch or a failover, and stay sound."""
+        administrator, client = self._administrator, self._controllers.client
+        name, target = self._others(self._before.primary)
+
+        def reached(source: str) -> bool:
+            (report,) = (each for each in administrator.report.servers if each.name == name)
+            if report.role == "diverged":
+                raise OperationError(f"{name} is called diverged: {report.troubles}")
+            status = self._servers.sql(name, "SHOW REPLICA STATUS")
+            ports = [row.get("Source_Port") or row.get("Master_Port") for row in status]
+            outside = name not in administrator.report.topology.members
+            return outside and ports == [self._controllers.addresses[source].port]
+
+        client.request("role", server=name, role="never-promote")
+        self.wait(lambda: reached(self._before.primary), f"{name} to leave the ack set")
+        self._report_replicas += 1
+        if self._report_replicas % 2:
+            self._transfer(target)
+        else:
+            self._crash(victim)
+        self._victim = ""
+        self.wait(lambda: reached(target), f"{name} to copy {target}")
+        administrator.await_health()
+        client.request("role", server=name, role="candidate")
+        self.wait(lambda: name in administrator.report.topology.members, f"{name} to acknowledge")
 
     def _pause(self, victim: str) -> None:
         process = self._servers.processes[victim]
@@ -198,12 +264,7 @@ class Faults:
 
     def _crash_with_lag(self, victim: str) -> None:
         """The replicas have received writes that they cannot apply yet, and the primary dies."""
-        replicas, tables = self._others(victim), f"SHOW TABLES FROM {DATABASE}"
-        self.wait(lambda: all(self._servers.sql(name, tables) for name in replicas), "the table")
-        with contextlib.ExitStack() as stack:
-            for name in replicas:
-                stack.enter_context(self._servers.connect(name)).run(f"LOCK TABLES {TABLE} READ")
-            self.await_writes()
+        with self._locked(self._others(victim)):
             self._servers.kill(victim)
             time.sleep(0.5)
         self._await_exclusion(victim)

@@ -18,7 +18,7 @@ from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 from comitia.torture.mysql.administrator import TIMEOUT_S, Administrator
 from comitia.torture.mysql.clients import SLOW_S, Writers, crowd
-from comitia.torture.mysql.faults import RELAYED, Faults
+from comitia.torture.mysql.faults import AT_PRIMARY, RELAYED, Faults
 from comitia.torture.mysql.relay import Relays
 
 NAMES = ("db1", "db2", "db3")
@@ -102,7 +102,7 @@ def _run(
         fault, topology = coming.pop(), administrator.await_health()
         cooldowns = administrator.cooldowns
         replica = rng.choice([name for name in NAMES if name != topology.primary])
-        at_primary = rng.random() < 0.7 or plan.at_primary or fault == "crash-with-lag"
+        at_primary = rng.random() < 0.7 or plan.at_primary or fault in AT_PRIMARY
         victim, started_s = topology.primary if at_primary else replica, time.monotonic()
         faults.inflict(fault, victim, topology)
         faults.await_writes()
