@@ -266,6 +266,12 @@ def test_only_a_backup_of_a_released_version_may_lack_an_attribute(install, leve
     assert ("self.fees" in restarted(tool, new).rehearse(new.digest)) == (level == 6)
 
 
+def test_a_trial_without_memory_is_an_objection_and_stops_no_replica(install):
+    before = founded(install(FIRST), kept := {})
+    new = install(SECOND + "    def upgrade(self, old):\n        raise MemoryError\n")
+    assert "too little memory" in restarted(before, new, kept).rehearse(new.digest)
+
+
 def test_an_owner_gets_the_result_of_the_trial(install):
     before = founded(old := install(FIRST), kept := {})
 

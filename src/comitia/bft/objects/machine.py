@@ -283,9 +283,9 @@ class BftObjectMachine(OpaqueObjectMachine):
                 return f"`upgrade` or `__upgrade__` is not deterministic: {DETERMINISM_ADVICE}"
             if self.feature_level() < DECLARED_LEVEL and not self._released_agree(code, data):
                 return f"its changes of records or enums need feature level {DECLARED_LEVEL}"
-        except (UnfitCode, OutdatedCode) as error:
-            return str(error)
-        return self._objection_to_object(code, code.serializer.load(data))
+            return self._objection_to_object(code, code.serializer.load(data))
+        except (UnfitCode, OutdatedCode, DecodeError, MemoryError) as error:
+            return str(error) or "this replica has too little memory for the trial"
 
     def _is_proposed(self, code: Code) -> bool:
         """Return False for what may be the present code of a restored or a released cluster."""
