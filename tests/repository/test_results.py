@@ -35,6 +35,7 @@ def test_a_second_run_repeats_only_what_has_not_passed(pytester, monkeypatch, py
         "test_skips": ("skipped", "no peer"),
         "test_crashes": ("failed", ""),
     }
+    assert 'assert os.path.exists("repaired")' in table.with_suffix(".log").read_text()
     (pytester.path / "repaired").touch()
     pytester.runpytest_subprocess(*options).assert_outcomes(passed=3, skipped=1)
 

@@ -2,6 +2,7 @@
 
 With `--results FILE`, pytest appends a line to FILE for each test that ends, and leaves out the
 tests that FILE lists as passed.  `.ci/run` and `.ci/release` use it to run each test once.
+The report of a failure goes at once to a file beside it, with the suffix `.log`.
 """
 
 from __future__ import annotations
@@ -66,6 +67,9 @@ class Recorder:
         result = Result(report.outcome, seconds, report.nodeid, " ".join(reason.split()))
         with self._file.open("a", encoding="utf-8") as file:
             file.write("\t".join(result) + "\n")
+        if report.failed:  # pytest prints it only when the last test has ended
+            with self._file.with_suffix(".log").open("a", encoding="utf-8") as file:
+                file.write(f"== {report.nodeid}\n{report.longreprtext}\n")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
