@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import os
 from random import Random
 
 import pytest
+from campaign_seeds import campaign_seeds
 from sql_cluster import PATIENT, SqlCluster, sql_cluster
 
 from comitia.clients.sql import async_client
 from comitia.system.addresses import Address
 from comitia.torture.sql.program_client import Mismatch, Program
-from comitia.torture.sql.programs import FUNCTIONS
-from comitia.wire.hrana import Options
+from comitia.torture.sql.programs import FUNCTIONS, PlainDatabase
+from comitia.wire.hrana import Options, Stmt
 
 pytestmark = [pytest.mark.anyio, pytest.mark.usefixtures("steady")]
-
-FIRST_SEED = int(os.environ.get("SEED", "0"))
 
 
 @pytest.fixture(autouse=True)
@@ -49,10 +47,24 @@ async def test_a_program_matches_sqlite_until_somebody_else_writes(tmp_path) -> 
             await run(cluster, 0, rounds=1)
 
 
+def test_a_schema_that_plain_sqlite_cannot_load_is_an_outcome_like_other_errors() -> None:
+    plain = PlainDatabase()
+    trigger = "CREATE TEMP TRIGGER r AFTER INSERT ON {} BEGIN SELECT 1; END"
+    for connection, sql in (
+        (0, "CREATE TABLE a (x); CREATE TABLE b (x)"),
+        (0, trigger.format("a")),
+        (1, "DROP TABLE a"),
+        (0, trigger.format("b")),
+        (1, "CREATE TABLE a (x)"),
+    ):
+        assert plain.execute(connection, Stmt(sql)).rows_or_error == []
+    assert "malformed database schema" in plain.execute(0, Stmt("SELECT x FROM b")).rows_or_error
+
+
 @pytest.mark.campaign
 @pytest.mark.timeout(3600)
 async def test_many_programs_match_sqlite_with_engines_that_call_back(tmp_path) -> None:
     async with sql_cluster(tmp_path, in_process=False) as cluster:
-        for seed in range(FIRST_SEED, FIRST_SEED + 100):
+        for seed in campaign_seeds(10):
             await run(cluster, seed, rounds=50)
             await cluster.client().execute(f"DROP DATABASE {cluster.database}")

@@ -11,7 +11,7 @@ import re
 import shutil
 import tempfile
 import weakref
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -159,7 +159,10 @@ class PlainDatabase:
     def execute(self, number: int, statement: Stmt) -> Outcome:
         """Execute `statement` on the connection `number`."""
         db, sql = self[number], statement.sql or ""
-        db.execute("SELECT 1 FROM sqlite_master LIMIT 0")  # or errors would come from an old schema
+        # Without this read, errors would come from an old schema.  SQLite cannot load the schema if
+        # a dropped table returns and revives a temporary trigger whose name is taken by now.
+        with suppress(apsw.CorruptError):
+            db.execute("SELECT 1 FROM sqlite_master LIMIT 0")
         changes, rowid = db.changes(), db.last_insert_rowid()
         try:
             outcome = Outcome(db.execute(sql, statement.args).fetchall(), db.in_transaction)
