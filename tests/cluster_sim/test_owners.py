@@ -11,6 +11,7 @@ from comitia.cluster_sim.operators.drawing import Round
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan
 from comitia.cluster_sim.run import run, run_checked
 from comitia.kernel import replace
+from comitia.node.tls.keyring import Keyring
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
 from comitia.protocols.pbft.record import Ballot, ClusterRecord
 from comitia.system import seams
@@ -42,6 +43,14 @@ def test_owners_change_code_keys_and_members():
     done = {"owners.code-changed", "owners.client-revoked", "owners.primary-replaced"}
     assert result.answered and done < result.marks.keys(), result.marks
     assert {"owners.liar-replaced", "owners.correct-replica-replaced"} & result.marks.keys()
+
+
+@pytest.mark.campaign
+def test_a_replica_renews_its_key_and_a_newcomer_learns_the_earlier_one(monkeypatch):
+    plan = plan_of("renew-running", "replace-replica")
+    assert run(PROTOCOL, plan).violation is None
+    monkeypatch.setattr(Keyring, "learn_periods", lambda keyring, periods: None)
+    assert "key history" in str(run(PROTOCOL, plan).violation)
 
 
 @pytest.mark.campaign

@@ -35,13 +35,13 @@ HONEST_SHARE = 0.1
 ROUNDS = (
     ("change-code",),
     ("add-client", "revoke-client", "revoke-client", "renew-client"),
-    ("replace-replica", "replace-replica", "replace-replica", "renew-replica"),
+    ("replace-replica", "replace-replica", "renew-replica", "renew-running"),
     ("withdraw", "transfer"),
 )
 """A seed with owners plays one kind of round from each row, in any order."""
 OWNERS_SECONDS, OWNERS_OPTIONS = 4, {"audit_ms": 3000, "status_ms": 250}
 """These save processor time in the seeds with owners."""
-EXCLUSIVE_ROUNDS = ("replace-replica", "renew-replica", "transfer")
+EXCLUSIVE_ROUNDS = ("replace-replica", "renew-replica", "renew-running", "transfer")
 """These overlap no other round: a change of the replicas ends all open approvals, and every change
 ends the wishes for a primary.
 """

@@ -58,6 +58,8 @@ class Consortium(ByzantineCluster):
     def __init__(self, world: World, protocol: Protocol, plan: Plan) -> None:
         super().__init__(world, protocol, plan)
         self.owners = {id: Organisation(world, id, Ledger) for id in self.ids}
+        self.adopts_record = world.seed % 2 == 1
+        """Whether the replicas adopt the record, and not their owners with a command."""
 
     @property
     def correct(self) -> list[NodeId]:
@@ -107,4 +109,5 @@ class Consortium(ByzantineCluster):
         return self.owners[id].code
 
     def _placed_settings(self, id: NodeId) -> dict[str, Any]:
-        return super()._placed_settings(id) | {"keys": str(self.owners[id].keys)}
+        own = {"keys": str(self.owners[id].keys), "adopt_record": self.adopts_record}
+        return super()._placed_settings(id) | own

@@ -63,13 +63,15 @@ class Owners:
             else:
                 running.append(asyncio.create_task(play(Random(each.seed))))
         await asyncio.gather(*running)
+        for id in self._cluster.correct:
+            is_whole = partial(self.checks.has_whole_history, id)
+            await self._until(is_whole, f"the owner of n{id} has another key history than the log")
 
     # The rounds.
 
     async def _adopt(self) -> None:
-        await asyncio.gather(
-            *(self._command(id, "record adopt", record.adopt) for id in self._cluster.correct)
-        )
+        owners = () if self._cluster.adopts_record else self._cluster.correct
+        await asyncio.gather(*(self._command(id, "record adopt", record.adopt) for id in owners))
         await self._until(lambda: bool(self.checks.enacted), "the owners have adopted no record")
         self._world.count_mark("owners.record-adopted")
 
@@ -150,6 +152,17 @@ class Owners:
             self._world.count_mark("owners.liar-replaced")
         else:
             self._world.count_mark("owners.correct-replica-replaced")
+
+    async def renew_running(self, rng: Random) -> None:
+        """Renew the key of a correct replica, whose owner's vote the change needs."""
+        cluster = self._cluster
+        owner = cluster.owners[id := rng.choice(cluster.correct)]
+        await owner.workstation.call(lambda: generate(owner.keys, [id], anew=True))
+        if rng.random() < 0.5:
+            await cluster.restart(id)
+        await self._decide(await self._change(files=[export_keys(owner.keys)]), rng)
+        await cluster.tell_clients(id)
+        self._world.count_mark("owners.running-replica-renewed")
 
     async def renew_replica(self, rng: Random) -> None:
         """Start a faulty replica on an empty disk with a new key, as in a proactive recovery."""
@@ -250,8 +263,11 @@ class Owners:
 
     async def _approve(self, id: NodeId, change: Change, by_name: bool = False) -> None:
         def approve(node: str, keys: Path) -> None:
-            if change not in self.checks.enacted:
-                record.approve(node, keys, change.name if by_name else change)
+            if change in self.checks.enacted:
+                return
+            renewed = [number_of(RENEWED_CLIENT)]
+            if plan := record.plan(node, change.name if by_name else change, renewed):
+                record.approve_plan(node, keys, plan)
 
         await self._command(id, f"record approve {describe(change)}", approve)
 

@@ -11,6 +11,7 @@ from comitia.bft.replica_links import GatewaySettings
 from comitia.cluster_sim.byzantine.organisations import Consortium
 from comitia.cluster_sim.invariants import SAMPLE_S
 from comitia.kernel import NodeId, Slot
+from comitia.node.tls.keyring import MEMBERS, history_in
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.approvals import decode_enacted
 from comitia.protocols.pbft.record import Change, ClusterRecord, label
@@ -52,6 +53,7 @@ class RecordChecks:
         self.decided: set[Change] = set()
         """The changes after the adoption that enough correct owners approve."""
         self.enacted: dict[Change, Slot] = {}
+        self._periods: set[tuple[Slot, tuple[tuple[NodeId, bytes], ...]]] = set()
         self._keys: dict[NodeId, bytes] = {}  # empty until the adoption
         self._code, self._slot = "", 0
         self._records: dict[int, tuple[NodeId, ClusterRecord | None]] = {}  # by sequence number
@@ -79,6 +81,12 @@ class RecordChecks:
         nodes = {id: host.node for id, host in hosts.items() if id not in guilty}
         return {id: node for id, node in nodes.items() if isinstance(node, PbftReplica)}
 
+    def has_whole_history(self, id: NodeId) -> bool:
+        """Return whether the owner of replica `id` knows the replicas' keys at every slot."""
+        history = history_in(self._cluster.owners[id].keys / MEMBERS)
+        known = {(each.slot, each.keys) for each in history.periods} if history else set()
+        return known == self._periods
+
     def _enact(self, change: Change, slot: Slot) -> None:
         if self.enacted and change not in self.decided:
             text = f"{describe(change)} takes effect at slot {slot}, which too few owners approve"
@@ -88,6 +96,7 @@ class RecordChecks:
         self._code = change.code or self._code
         self._keys = {id: key for id, key in self._keys.items() if id not in change.remove}
         self._keys |= {each.id: each.key for each in change.add}
+        self._periods.add((slot, tuple(sorted(each for each in self._keys.items() if each[0] > 0))))
 
     def _check_signers(self, value: bytes, slot: Slot) -> None:
         for key in _SIGNED_WITH.findall(value):
