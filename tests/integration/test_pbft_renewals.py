@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import pty
 import re
 import shlex
 import shutil
@@ -16,6 +18,8 @@ from test_pbft_owners import FOUNDERS, is_served, run, running
 import comitia
 import comitia.bft
 from comitia.node.tls.keyring import Keyring, history_in, replica_keys
+from comitia.ops.local_setup import port_offsets
+from comitia.system.ports import free_block
 
 
 @pytest.fixture
@@ -79,6 +83,13 @@ def test_three_owners_renew_their_keys_without_the_fourth_and_without_restarts(o
     assert set(verified["retired_signers"]) == set(verified["signers"]) - {"n4"}
     assert "were retired" in run("restore", backup, "--dry-run", "--keys", orgs.keys(3))
 
+    # The fourth replica knows no present key of another.
+    shutil.copy(orgs.keys(1) / "members.pem", orgs.keys(4))
+    shutil.rmtree(orgs.directory / "4/data")
+    orgs.start(4)
+    applied = orgs.status(1)["applied"]
+    wait(lambda: orgs.status(4).get("applied", 0) >= applied, "n4 to fetch the state")
+
 
 @pytest.mark.campaign
 def test_a_late_owner_verifies_and_restores_the_first_backup_as_the_command_advises(orgs):
@@ -125,3 +136,40 @@ def test_a_late_owner_verifies_and_restores_the_first_backup_as_the_command_advi
     status = "status", "--client-config", orgs.directory / "5/client.toml"
     wait(lambda: "HEALTHY" in run(*status, code=None), "all four replicas")
     assert ": valid" in run("receipt", receipt, "--keys", orgs.keys(5))
+
+
+@pytest.mark.campaign
+def test_an_owner_at_a_terminal_can_decline_and_a_restore_starts_on_one_machine(orgs):
+    ours, terminal = pty.openpty()
+    os.write(ours, b"n\n")
+    words = "record", "approve", "--remove", "c4", "--node", orgs.http[1], "--keys", orgs.keys(1)
+    program = sys.executable, "-m", "comitia"
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
+    declined = subprocess.run([*program, *words], **streams, timeout=120)
+    shown = os.read(ours, 4096).decode()
+    os.close(ours)
+    os.close(terminal)
+    assert declined.returncode == 1 and re.search(r"remove c4.*go on\?", shown, re.S)
+    assert "no open proposals" in orgs.record("show", 1)
+
+    ledger = orgs.connect(1)
+    _, backup = keep_receipt_and_backup(orgs, ledger)
+    accounts, keys = ledger.accounts(), orgs.keys(1)
+    comitia.close(orgs.proxies.pop())
+    for n in FOUNDERS:
+        orgs.stop(n)
+    for file in orgs.directory.glob("[234]/keys/[nc][234].pem"):
+        shutil.copy(file, keys)
+    for name, options in (("old", ("--keys", keys)), ("new", ("--nodes", 4))):
+        output = run("restore", backup, "--data", orgs.directory / name, "--yes", *options)
+        up = re.search(r"comitia (up .*)", output)[1]
+        words = shlex.split(up.replace("MODULE:CLASS", "comitia.bft.ledger:Ledger"))
+        port = free_block(port_offsets(5))
+        with subprocess.Popen([*program, *words, "--port", str(port)], env=ENVIRONMENT) as cluster:
+            try:
+                wait((orgs.directory / name / "client.toml").exists, "comitia up")
+                ledger = orgs.connect(name)
+                wait(lambda ledger=ledger: is_served(ledger.accounts), "the restored cluster", 180)
+                assert ledger.accounts() == accounts
+            finally:
+                cluster.terminate()

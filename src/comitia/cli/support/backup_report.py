@@ -102,7 +102,7 @@ def _notes_for_owners(cluster: NewCluster, had_record: bool) -> list[str]:
     lines = []
     if cluster.has_later_record:
         lines.append("  it gets the present replicas, keys and revocations from your members.pem;")
-        lines.append("    for those at the time of the backup, leave out --keys")
+        lines.append("    without --keys it would get those of the backup")
     elif cluster.record:
         lines.append("  it keeps the record's keys and revocations, so the replicas need their old")
         lines.append("    keys; for other replicas or keys, add --nodes")

@@ -92,16 +92,27 @@ def change_for(
     return Change(add, tuple(sorted(set(remove))), code, tuple(sorted(set(dismiss))))
 
 
+def _first_record(keys: Path, answer: _Answer) -> Change:
+    try:
+        return first_record(_keyring(keys, answer.replica).certificates, answer.report.replicas)
+    except ValueError as error:
+        raise OperationError(f"{keys}: {error}") from error
+
+
+def describe_adoption(node: str, keys: Path) -> list[str]:
+    """Return what `adopt` would approve; nothing if there is a record."""
+    if (answer := _ask(node)).report.record is not None:
+        return []
+    change, empty = _first_record(keys, answer), ClusterRecord()
+    return [*effects(change, empty), _tolerance_after(node, empty, change)]
+
+
 def adopt(node: str, keys: Path, code: str = "") -> RecordReport:
     """Approve the first record: the present replicas, and all clients in `members.pem`."""
     answer = _ask(node)
     if answer.report.record is not None:
         return answer.report
-    try:
-        change = first_record(_keyring(keys, answer.replica).certificates, answer.report.replicas)
-    except ValueError as error:
-        raise OperationError(f"{keys}: {error}") from error
-    decision = Decision(replace(change, code=code))
+    decision = Decision(replace(_first_record(keys, answer), code=code))
     deadline_s = time.monotonic() + START_S
     while True:
         try:

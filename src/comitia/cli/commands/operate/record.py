@@ -75,6 +75,17 @@ def _print(report: RecordReport) -> None:
     click.echo("\n".join(map(printable, describe(report))))
 
 
+def _print_plan(title: str, lines: list[str]) -> None:
+    from comitia.clients.untrusted import printable
+
+    click.echo("\n  ".join([f"plan: {title}", *map(printable, lines)]))
+
+
+def _confirm(yes: bool) -> None:
+    """Ask only a person at a terminal: scripts have called these commands without --yes."""
+    confirm(yes or not sys.stdout.isatty(), harmless=True)
+
+
 @click.group(epilog="Example: comitia record approve --remove c4 --keys keys")
 def command() -> None:
     """Agree on a PBFT cluster's replicas, client keys and code.
@@ -99,16 +110,20 @@ def show(node: str, output: str) -> None:
 
 
 @command.command(epilog="Example: comitia record adopt --keys keys")
+@yes_option
 @_own_node
 @_keys_option
-def adopt(node: str, keys: Path) -> None:
+def adopt(yes: bool, node: str, keys: Path) -> None:
     """Approve the keys in members.pem as the first record.
 
     Once a quorum has approved the same keys, the record alone decides who the clients and the
     replicas are: `comitia members`, voters.txt and edits of members.pem change them no more.
     """
-    from comitia.ops.byzantine.record import adopt
+    from comitia.ops.byzantine.record import adopt, describe_adoption
 
+    if lines := describe_adoption(node, keys):
+        _print_plan("adopt a record, for good", lines)
+        _confirm(yes)
     _print(adopt(node, keys))
 
 
@@ -177,7 +192,6 @@ def approve(
     Owners who give the same options approve the same proposal.  The approval stays until it is
     withdrawn, or until the replicas or one of the entries concerned change.
     """
-    from comitia.clients.untrusted import printable
     from comitia.ops.byzantine.record import approve_plan, change_for, plan
 
     if bool(proposal) == any((add, places, remove, code, dismiss)):
@@ -186,11 +200,10 @@ def approve(
     if (planned := plan(node, change, renewed)) is None:
         click.echo(TAKEN_EFFECT)
         return
-    click.echo(f"plan: approve {planned.change.name}")
-    click.echo("\n".join(f"  {printable(line)}" for line in planned.lines))
+    _print_plan(f"approve {planned.change.name}", planned.lines)
     if dry_run:
         return
-    confirm(yes or not sys.stdout.isatty(), harmless=True)  # a script may read the output
+    _confirm(yes)
     _print(report := approve_plan(node, keys, planned))
     if report.record is not None and report.record.last_change == planned.change.name:
         click.echo(TAKEN_EFFECT)
