@@ -166,3 +166,55 @@ def test_a_consumer_that_begins_to_wait_is_seen_but_not_active(level: int, idle_
     call(machine, f"AWAIT arriving {read}", 1000)
     (consumer,) = call(machine, "XINFO CONSUMERS s g", 1000)
     assert (consumer[b"idle"], consumer[b"inactive"]) == (idle_ms, 900)
+
+
+def test_pending_entries_come_by_idle_time_in_a_copy_and_in_its_original(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(stream_index, "ROW", 4)
+    dice, groups = Random(1), [ConsumerGroup(0, 0)]
+    for step in range(1500):
+        group, id, name = dice.choice(groups), dice.randrange(60), b"%d" % dice.randrange(3)
+        if step % 300 == 0:
+            groups.append(group.copy())
+        elif step % 50 == 0:
+            group.remove_consumer(name)
+        elif dice.random() < 0.7:
+            group.touch(name, 0)
+            group.assign(id, (name, dice.randrange(20), 1))
+        else:
+            group.release(id)
+        until_ms, low = dice.randrange(22), dice.randrange(30)
+        deliveries = sorted((ms, id) for id, (_, ms, _) in group.pending.between(low))
+        expected = [id for ms, id in deliveries if ms <= until_ms]
+        assert [*group.pending.longest_idle(until_ms, low)] == expected
+
+
+class CountedRow(dict):
+    """A row of pending entries that counts how often a command iterates over such a row."""
+
+    visits = 0
+
+    def items(self):
+        CountedRow.visits += 1
+        return super().items()
+
+
+@pytest.mark.parametrize(("idle_ms", "trimmed"), [(1, 0), (9000, 0), (1, 1900)])
+def test_claim_visits_few_of_many_pending_entries(
+    idle_ms: int, trimmed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stream_index, "ROW", 20)
+    machine = Redis(LEVEL)
+    machine.apply([b"XADD s * f v".split()] * 2000)
+    read = f"XREADGROUP GROUP g two COUNT 1 CLAIM {idle_ms} STREAMS s >"
+    for line in ("XGROUP CREATE s g 0", "XREADGROUP GROUP g one STREAMS s >"):
+        call(machine, line)
+    call(machine, f"XTRIM s MAXLEN {2000 - trimmed}")
+    call(machine, read, 100)
+    rows = machine._db.value(b"s").groups[b"g"].pending._rows
+    rows[:] = map(CountedRow, rows)
+    monkeypatch.setattr(CountedRow, "visits", 0)
+    assert (call(machine, read, 200) is NULL_ARRAY) == (idle_ms > 200)
+    assert (call(machine, f"AWAIT 1 {read}", 200)[0] == 0) == (idle_ms > 200)
+    assert CountedRow.visits < 12 < len(rows)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain, islice
+from math import inf
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -212,7 +213,7 @@ def _servable(db: Keyspace, args: Args) -> int:
         assert stream is not None
         group = stream.groups[reading.group]
         ready = chain(stream.between(group.last + 1), _idle(stream, group, reading, db.now_ms))
-        if reading.most is None:
+        if reading.most is None or reading.most >= len(stream):  # one client takes them all
             served += any(True for _ in ready)
         else:
             served += -(-sum(1 for _ in islice(ready, MANY * reading.most)) // reading.most)
@@ -221,12 +222,12 @@ def _servable(db: Keyspace, args: Args) -> int:
 
 def _idle(
     stream: Stream, group: ConsumerGroup, reading: ReadOptions, time_ms: int
-) -> Iterator[tuple[int, int]]:
-    """Yield (time of delivery, ID) of each pending entry that CLAIM may take at `time_ms`."""
-    if reading.claim_ms is not None:
-        for id, (_, delivered_ms, _) in group.pending.between(0):
-            if max(time_ms - delivered_ms, 0) >= reading.claim_ms and id in stream:
-                yield delivered_ms, id
+) -> Iterator[int]:
+    """Yield the ID of each pending entry that CLAIM may take at `time_ms`, longest idle first."""
+    if reading.claim_ms is None or not len(stream):
+        return iter(())
+    until_ms = time_ms - reading.claim_ms if reading.claim_ms else inf
+    return filter(stream.__contains__, group.pending.longest_idle(until_ms, stream.lowest))
 
 
 def _register_consumer(db: Keyspace, args: Args) -> None:
@@ -339,14 +340,14 @@ def xreadgroup(db: Keyspace, args: Args) -> Reply:
             continue
         stream = db.writable(key, Stream)
         group = stream.groups[reading.group]
-        idle = sorted(_idle(stream, group, reading, db.time_ms)) if id == NEW else []
+        most_claimed = reading.most if id == NEW else 0
+        idle = [*islice(_idle(stream, group, reading, db.time_ms), most_claimed)]
         is_active = bool(idle) or (has_new and not reading.noack)
         touch_consumer(db, key, group, reading.consumer, is_active)
         if id != NEW:
             found.append((key, _old(db, stream, group, reading, id)))
         elif reading.claim_ms is not None and (idle or has_new):
-            ids = [each for _, each in idle[: reading.most]]
-            found.append((key, _claimed(db, stream, group, reading, ids)))
+            found.append((key, _claimed(db, stream, group, reading, idle)))
         elif has_new:
             found.append((key, entries(_new(db, stream, group, reading))))
     return KeyedReply(found) if found else NULL_ARRAY

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from heapq import heapify, heappop, heappush
 from itertools import count, islice
 from typing import Any, Self
 
@@ -13,6 +15,8 @@ Fields = tuple[bytes, ...]
 """The fields of a stream entry: alternating names and values."""
 Pending = tuple[bytes, int, int]
 """A pending entry: its consumer, the time of its last delivery in ms, and its delivery count."""
+Delivery = tuple[int, int]
+"""The time of a pending entry's last delivery in ms, and its ID."""
 
 ROOM, LEAST = 4100, 41
 """The approximate size of a row in bytes, and the minimum size charged for an entry, so that a row
@@ -29,6 +33,9 @@ KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
 """A deletion's policies for consumer groups: leave the entry pending, acknowledge it in all of
 them, or skip an entry that one of them has not acknowledged yet.
 """
+
+_NO_ROW = -1
+"""Marks a single entry in the heap of `PendingEntries.longest_idle`, which also holds rows."""
 
 _owners = count()
 
@@ -52,7 +59,52 @@ class Consumer:
 class PendingEntries(StreamIndex[Pending]):
     """A group's pending entries list: entries that were delivered but not acknowledged."""
 
-    __slots__ = ()
+    __slots__ = ("_oldest",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._oldest: list[Delivery | None] = []  # a lower bound for each row; None if unknown
+
+    def longest_idle(self, until_ms: float, low: int) -> Iterator[int]:
+        """Yield the IDs from `low` on that were last delivered by `until_ms`, the earliest first.
+
+        This visits only the rows of the IDs that the caller takes, and those that have changed.
+        """
+        rows = range(max(bisect_right(self._starts, low) - 1, 0), len(self._rows))
+        bounds = ((self._oldest_in(index), index) for index in rows)
+        heap: list[tuple[Delivery, int]] = [each for each in bounds if each[0][0] <= until_ms]
+        heapify(heap)
+        while heap:
+            (_, id), index = heappop(heap)
+            if index == _NO_ROW:
+                yield id
+                continue
+            for id, (_, delivered_ms, _) in self._rows[index].items():
+                if delivered_ms <= until_ms and id >= low:
+                    heappush(heap, ((delivered_ms, id), _NO_ROW))
+
+    def _oldest_in(self, index: int) -> Delivery:
+        if (oldest := self._oldest[index]) is None:
+            deliveries = ((pending[1], id) for id, pending in self._rows[index].items())
+            oldest = self._oldest[index] = min(deliveries)
+        return oldest
+
+    def copy(self) -> Self:
+        made = super().copy()
+        made._oldest = self._oldest.copy()
+        return made
+
+    def _own(self, index: int) -> dict[int, Pending]:
+        self._oldest[index] = None
+        return super()._own(index)
+
+    def _insert(self, index: int, start: int, row: dict[int, Pending]) -> None:
+        super()._insert(index, start, row)
+        self._oldest.insert(index, None)
+
+    def _remove(self, start: int, stop: int | None = None) -> None:
+        super()._remove(start, stop)
+        del self._oldest[start : start + 1 if stop is None else stop]
 
     def remove_consumer(self, consumer: bytes) -> None:
         """Remove all pending entries that were delivered to `consumer`."""
