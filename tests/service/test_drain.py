@@ -108,6 +108,19 @@ def test_a_redis_transaction_ends_and_then_its_connection(member):
             assert rest(client) == b"*1\r\n:1\r\n"
 
 
+def test_maxmemory_holds_for_the_clients_that_are_still_served(member):
+    server = member.members[1].server.listeners["redis"]
+    with member.connect("redis") as client:
+        assert reply(client, b"CONFIG SET maxmemory 100000\r\n") == b"+OK\r\n"
+        assert reply(client, b"WATCH ballast\r\n") == b"+OK\r\n"
+        with member.draining():
+            assert reply(client, b"SETRANGE ballast 1000000 x\r\n") == b":1000001\r\n"
+            until(lambda: server.out_of_memory)
+            assert reply(client, b"SET more 1\r\n").startswith(b"-OOM")
+            assert reply(client, b"CONFIG SET maxmemory 0\r\n") == b"+OK\r\n"
+            client.sendall(b"UNWATCH\r\n")
+
+
 def test_a_blocked_redis_client_gets_its_element(member):
     wait = member.outlast_idle_clients()
     with member.connect("redis") as worker, member.connect("redis") as producer:

@@ -128,9 +128,9 @@ class ServerState(Listener[ClientState]):
             await self.start(listen)
 
     async def close(self) -> None:
-        if self.limiter is not None:
-            self.limiter.stop()
         await super().close()
+        if self.limiter is not None:  # clients still write during the drain
+            self.limiter.stop()
 
     def summary(self) -> Summary:
         summary = super().summary()
