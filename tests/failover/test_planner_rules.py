@@ -1095,7 +1095,9 @@ def test_a_domain_that_the_primary_has_never_logged_is_named_with_its_remedy(gro
 
 
 def test_a_mariadb_replica_that_has_logged_the_loading_of_a_dump_needs_only_reset_master(group):
-    own, copied = Position.from_mariadb("0-3-20"), Position.from_mariadb("0-1-9")
-    loaded = {"origin": "3", "written": own, "binary_log": BinaryLog(own), "received": copied}
+    own = Position.from_mariadb("0-3-20")
+    loaded = {"origin": "3", "written": own, "binary_log": BinaryLog(own)}
     report = describe(group.planner({"db3": loaded}), "db3", "")
-    assert report.role == "stopped" and "run RESET MASTER there; otherwise" in report.troubles[0]
+    assert report.role == "stopped" and "run RESET MASTER there" in report.troubles[0]
+    former_primary = {"db3": loaded, "db1": {"logged": Position.from_mariadb("0-3-19")}}
+    assert describe(group.planner(former_primary), "db3", "").role == "diverged"

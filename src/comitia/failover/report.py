@@ -78,9 +78,9 @@ def describe(planner: Planner, name: str, address: str) -> ServerReport:
         report.troubles.append(flaw + (_remedy(planner, name) if flaw == planner.gap(name) else ""))
     if name == topology.primary:
         report.role = "primary"
-    elif _looks_loaded(planner, name):
+    elif planner.errant(name) and (advice := loading_advice(found, planner.primary)):
         report.role = "stopped"
-        report.troubles = [f"{own_writes_advice(found)}; otherwise {_remedy(planner, name)[2:]}"]
+        report.troubles = [f"{advice}; otherwise {_remedy(planner, name).removeprefix('; ')}"]
     elif planner.diverged(name):
         report.role = "diverged"
         report.troubles = [_divergence(planner, name)]
@@ -106,25 +106,19 @@ def unintended_flaw(planner: Planner, name: str) -> str:
     return flaw
 
 
-def _looks_loaded(planner: Planner, name: str) -> bool:
-    former_primary = name in planner.topology.rebuildable
-    return (
-        planner.errant(name) and not former_primary and bool(own_writes_advice(planner.seen[name]))
-    )
+def loading_advice(found: Observation, primary: Observation | None) -> str:
+    """Return the remedy for a MariaDB server that may only have logged the loading of a dump.
 
-
-def own_writes_advice(found: Observation) -> str:
-    """Return the remedy for a MariaDB server that has logged the loading of a dump, if it may have.
-
-    Such a server has the position of another one, and has logged nothing but writes of its own.
+    Such a server has never been the primary, and has logged nothing but writes of its own.
     """
-    logged = found.binary_log.listed.ranges
-    copied = any(not each.written_by(found.origin) for each in found.received.ranges)
-    if not (logged and copied and all(each.written_by(found.origin) for each in logged)):
+    logged = found.binary_log.listed
+    if primary is None or any(each.written_by(found.origin) for each in primary.logged.ranges):
+        return ""
+    if not logged.ranges or not all(each.written_by(found.origin) for each in logged.ranges):
         return ""
     return (
-        f"its binary log has only writes of its own ({found.binary_log.listed}); "
-        "if they come from loading a dump, run RESET MASTER there"
+        f"its binary log has only writes of its own ({logged}); if they come from loading a dump, "
+        "run RESET MASTER there, and set gtid_slave_pos to the position of the dump"
     )
 
 

@@ -15,7 +15,7 @@ from comitia.failover.planning.observation import Observation, Survey, Tracker
 from comitia.failover.planning.planner import Planner
 from comitia.failover.planning.rehearsal import Rehearsal, rehearse, taken_over, why_stopped
 from comitia.failover.planning.topology import Policy, Role, Topology
-from comitia.failover.report import own_writes_advice, unintended_flaw
+from comitia.failover.report import loading_advice, unintended_flaw
 from comitia.failover.servers.audit import audit
 from comitia.failover.servers.connection import Connection, ConnectionLost, Login, Row, ServerError
 from comitia.failover.servers.dialect import Dialect
@@ -132,7 +132,7 @@ def foresee_takeover(now: Planner) -> Iterator[tuple[str, Finding]]:
     for name, found in now.replicas.items():
         works = after.hears(name) and after.seen[name].applying
         if flaw := unintended_flaw(now, name):
-            flaw = (now.errant(name) and own_writes_advice(found)) or flaw
+            flaw = (now.errant(name) and loading_advice(found, now.primary)) or flaw
             yield name, Finding(f"it can never be promoted: {flaw}", "")
         elif not works and (found.applying or now.role(name) != "delayed"):
             text = f"it would not replicate under the controllers: {why_stopped(after, name)}"
@@ -168,7 +168,7 @@ def check_new_server(
         return "it takes writes and replicates from no server; a new server must be read-only"
     if not seen[primary].logged.covers(found.written if found.source else found.logged):
         surplus = f"it has transactions that the primary lacks ({found.logged})"
-        return own_writes_advice(found) or surplus
+        return loading_advice(found, seen[primary]) or surplus
     if found.unfit and role == "candidate":
         return f"{found.unfit}; if that is intended, give it a --role"
     return ""
