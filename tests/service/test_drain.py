@@ -133,6 +133,30 @@ def test_a_blocked_redis_client_gets_its_element(member):
             assert rest(worker) == b"*2\r\n$4\r\njobs\r\n$1\r\na\r\n"
 
 
+def test_the_only_member_does_not_wait_for_what_no_client_is_left_to_give(member):
+    client, listeners = member.client(), member.members[1].server.listeners
+    holder, waiter = (client.call("LeaseGrant", TTL=600)["ID"] for _ in range(2))
+    client.call("Lock", name=b"lock", lease=holder)
+    lock = client.start("Lock", name=b"lock", lease=waiter)
+    until(lambda: client.call("Range", key=b"lock/", range_end=b"lock0")["count"] == 2)
+    client.http.state_machine.process_input = lambda input: []  # h2 stops at GOAWAY
+    with member.connect("redis") as worker:
+        worker.sendall(b"BLPOP nothing 0\r\n")
+        until(lambda: len(listeners["redis"].blocked))
+        with member.draining():
+            assert rest(worker) == b""
+            with pytest.raises(Failed, match="server stopped"):
+                lock.receive()
+
+
+def test_a_blocked_redis_client_whose_timeout_is_near_gets_its_reply(member):
+    with member.connect("redis") as worker:
+        worker.sendall(b"BLPOP nothing 1\r\n")
+        until(lambda: member.members[1].server.listeners["redis"].blocked._waiters)
+        with member.draining():
+            assert rest(worker) == b"*-1\r\n"
+
+
 def test_a_redis_pipeline_is_not_cut_between_two_of_its_packets(member, monkeypatch):
     monkeypatch.setattr("comitia.frontends.redis.connection.PIPELINE_GAP_S", 1.0)
     monkeypatch.setattr(listener, "QUIET_S", PATIENCE_S)

@@ -59,6 +59,8 @@ class FakePeers:
     def reachable(self) -> set[NodeId]:
         return self.cluster.up - {self.id}
 
+    connected = reachable
+
     def members_without(self, library: str) -> list[NodeId]:
         return []
 

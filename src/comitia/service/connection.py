@@ -175,6 +175,10 @@ class ClientConnection(asyncio.Protocol):
         """
         return bool(self.busy or self.unfinished or self.unread)
 
+    def waits_for_others(self, until_s: float) -> bool:
+        """Return whether the open work is a wait that only another client can end by `until_s`."""
+        return False
+
     def drain(self) -> None:
         """Begin to drain.  A subclass tells its client to leave, now or after its open work."""
         self.draining = True

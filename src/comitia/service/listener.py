@@ -224,9 +224,9 @@ class Listener(Reporter, Generic[C]):
         async def close_idle_while(condition: Callable[[], bool]) -> None:
             while condition() and time.monotonic() < since_s + DRAIN_S:
                 await asyncio.sleep(POLL_S)
-                now_s = time.monotonic()
+                now_s, is_futile = time.monotonic(), self._all_wait_in_vain(since_s + DRAIN_S)
                 for id, each in list(self.connections.items()):
-                    if each.has_open_work:
+                    if each.has_open_work and not is_futile:
                         worked_s[id] = now_s
                     idle_s = now_s - max(each.last_s, worked_s.get(id, since_s))
                     if idle_s > QUIET_S and not each.closing:
@@ -238,6 +238,15 @@ class Listener(Reporter, Generic[C]):
         await close_idle_while(
             lambda: any(each.unread or not each.closing for each in self.connections.values())
         )
+
+    def _all_wait_in_vain(self, until_s: float) -> bool:
+        """Return whether all open work waits for other clients, who have no member to go to.
+
+        Waiting for it would only prolong the outage, in which leases cannot be renewed.
+        """
+        working = [each for each in self.connections.values() if each.has_open_work]
+        all_wait = bool(working) and all(each.waits_for_others(until_s) for each in working)
+        return all_wait and self._cluster is not None and not self._cluster.connected
 
     async def _wait_for_connections(self, condition: Callable[[C], bool], timeout_s: float) -> None:
         """Wait until the predicate `condition` is true for every open connection, but at most

@@ -425,6 +425,11 @@ class EtcdConnection(ClientConnection):
         has_calls = self._http is not None and self._http.has_open_work
         return has_calls or self.pending > 0 or super().has_open_work
 
+    def waits_for_others(self, until_s: float) -> bool:
+        names = {call.method.name for call in self.long_calls if not call.is_endless}
+        is_quiet = not (self.pending or self.unfinished or self.unread)
+        return is_quiet and bool(names) and names <= {"Lock", "Campaign"}
+
     def drain(self) -> None:
         super().drain()
         if self._http is not None:

@@ -15,6 +15,7 @@ clients, as it does its subscribers, so that they can wait at another member.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 from typing import Protocol, cast
@@ -85,6 +86,7 @@ class BlockedClient:
         "confirmed_empty",
         "end",
         "ended",
+        "ends_s",
         "executing",
         "needs_level",
         "number",
@@ -108,6 +110,8 @@ class BlockedClient:
         self.places = list(dict.fromkeys((number, key) for key in command.waits.keys(args)))
         self.rivals = command.waits.contention_group(args)
         self.timer: asyncio.TimerHandle | None = None
+        self.ends_s = math.inf
+        """When the command times out."""
         self.busy = self.executing = False
         """`busy`: a command for this client is in flight.  `executing`: it is the client's own
         command, and not only an AWAIT.
@@ -165,6 +169,7 @@ class BlockedClients:
             self._queues.setdefault(place, {}).setdefault(waiter.rivals, {})[waiter] = None
         loop = asyncio.get_running_loop()
         if ms:
+            waiter.ends_s = time.monotonic() + ms / 1000
             waiter.timer = loop.call_later(ms / 1000, self.end, waiter, [NULL_ARRAY])
         if not self._checking:
             self._checking = True

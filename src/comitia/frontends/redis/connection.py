@@ -156,6 +156,10 @@ class RedisConnection(ClientState):
         begun = self._commands or self._requests.pending or self._in_transaction
         return bool(begun) or super().has_open_work
 
+    def waits_for_others(self, until_s: float) -> bool:
+        waiter = self.waiter
+        return waiter is not None and not waiter.executing and waiter.ends_s > until_s
+
     @property
     def _in_transaction(self) -> bool:
         return self.transaction.open or self.transaction.watching
