@@ -2,8 +2,9 @@
 
 The imports are most of a node's start, and the tests start thousands of nodes and commands.  The
 forked process is a real child of the test, with its own arguments, variables, directory and
-streams, so a test kills, pauses and awaits it as usual.  Every other program starts anew, and so
-does Comitia with variables that Python reads at its start, and on systems other than Linux.
+streams, and with the network of the thread that has started it.  So a test kills, pauses and awaits
+it as usual.  Every other program starts anew, and so does Comitia with variables that Python reads
+at its start, and on systems other than Linux.
 
 This file is also the program of the templates.
 """
@@ -41,14 +42,25 @@ TEMPLATES = 3
 """They take turns, so the members of a cluster have different hash seeds, as real ones do."""
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "COMITIA_EXTENSION")
 """The prefixes of the variables that have no effect after the imports."""
+COMMON_HASH_SEED = {"PYTHONHASHSEED": "0"}
+"""Without it, the PBFT replica of an object starts anew by itself.  One more template has it."""
 LIMITS = (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE, resource.RLIMIT_AS)
 SET_PARENT_DEATH_SIGNAL, SET_CHILD_SUBREAPER = 1, 36
 REQUEST_BYTES = 128 * 1024
+OWN_NETWORK = "/proc/thread-self/ns/net"
 
 
 def prctl(option, value):
     if ctypes.CDLL(None, use_errno=True).prctl(option, ctypes.c_ulong(value)) != 0:
         raise OSError(ctypes.get_errno(), "prctl")
+
+
+def join_network(descriptor):
+    """Move this thread into the network namespace `descriptor`, unless it is there already."""
+    if os.path.samestat(os.fstat(descriptor), os.stat(OWN_NETWORK)):
+        return
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0) != 0:
+        raise OSError(ctypes.get_errno(), "setns")
 
 
 def read_at_start(variables):
@@ -64,6 +76,7 @@ class ForkedStarts:
     def __init__(self):
         self.enabled = False
         self._owner, self._variables = os.getpid(), dict(os.environ)
+        self._seeded = self._variables | COMMON_HASH_SEED
         self._templates, self._turns = {}, itertools.cycle(range(TEMPLATES))
         self._forking = threading.Lock()
 
@@ -101,7 +114,7 @@ class ForkedStarts:
         variables = os.environ if call["env"] is None else call["env"]
         if words[:3] != [sys.executable, "-m", "comitia"]:
             return None
-        if read_at_start(variables) != read_at_start(self._variables):
+        if read_at_start(variables) not in map(read_at_start, (self._variables, self._seeded)):
             return None
         return {
             "words": words[3:],
@@ -118,22 +131,26 @@ class ForkedStarts:
         """Have a template fork twice, and adopt the orphan.  Return its process ID."""
         reader, writer = os.pipe()
         with self._forking, open(reader, "rb") as answer:
-            template = self._template(next(self._turns))
+            if COMMON_HASH_SEED.items() <= request["variables"].items():
+                template = self._template(TEMPLATES, self._seeded)
+            else:
+                template = self._template(next(self._turns), self._variables)
             prctl(SET_CHILD_SUBREAPER, 1)  # only for now, or this process adopts others' orphans
             try:
-                with open(writer, "wb"):
-                    socket.send_fds(template, [marshal.dumps(request)], [*streams, writer])
+                with open(writer, "wb"), open(OWN_NETWORK) as network:
+                    descriptors = [*streams, network.fileno(), writer]
+                    socket.send_fds(template, [marshal.dumps(request)], descriptors)
                 return int(answer.read())
             finally:
                 prctl(SET_CHILD_SUBREAPER, 0)
 
-    def _template(self, number):
+    def _template(self, number, variables):
         if number not in self._templates:
             ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
             with theirs:
                 process = subprocess.Popen(
                     [sys.executable, "-P", __file__, str(theirs.fileno())],
-                    env=self._variables,
+                    env=variables,
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,
                     pass_fds=[theirs.fileno()],
@@ -152,7 +169,7 @@ class ForkedStarts:
 def await_requests(channel):
     """Fork for each request, until pytest ends.  Only the new processes return."""
     while True:
-        request, descriptors, _, _ = socket.recv_fds(channel, REQUEST_BYTES, 4)
+        request, descriptors, _, _ = socket.recv_fds(channel, REQUEST_BYTES, 5)
         if not request:
             os._exit(0)
         if (intermediate := os.fork()) == 0:
@@ -167,7 +184,9 @@ def await_requests(channel):
 
 def become(request, descriptors):
     """Give this process all that `Popen` and Python's start would have given it."""
-    *streams, answer = descriptors
+    *streams, network, answer = descriptors
+    join_network(network)
+    os.close(network)
     for number, stream in enumerate(streams):
         os.dup2(stream, number)
         os.close(stream)

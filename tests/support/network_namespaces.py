@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import shutil
 import subprocess
 from collections.abc import Iterator
 
 import pytest
+from forked_starts import OWN_NETWORK, join_network
 
 NO_NAMESPACES = "no processes can be set apart here, each with a network"
 _SWITCH = 0
@@ -42,16 +42,16 @@ class Network:
 
     @contextlib.contextmanager
     def visit(self, machine: int) -> Iterator[None]:
-        """Put this thread, and the threads that it starts, on the network of `machine`."""
+        """Put this thread, with the threads and processes that it starts, on `machine`."""
         with (
-            open("/proc/thread-self/ns/net") as home,
+            open(OWN_NETWORK) as home,
             open(f"/proc/{self._holders[machine]}/ns/net") as there,
         ):
-            _join_namespace(there.fileno())
+            join_network(there.fileno())
             try:
                 yield
             finally:
-                _join_namespace(home.fileno())
+                join_network(home.fileno())
 
     def plug(self, machine: int, connected: bool) -> None:
         """Connect `machine` to the switch, or pull its cable."""
@@ -71,11 +71,6 @@ class Network:
 
     def _run(self, machine: int, text: str) -> None:
         subprocess.run([*self.enter(machine), "sh", "-ec", text], check=True)
-
-
-def _join_namespace(descriptor: int) -> None:
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
 
 
 def hold_namespace(kind: str, cleanup: contextlib.ExitStack) -> int:
