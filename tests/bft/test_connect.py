@@ -28,7 +28,7 @@ from comitia.node.config import Config, ConfigError
 from comitia.node.member_settings import MemberSettings
 from comitia.node.storage import datadir
 from comitia.node.storage.object_record import check_object, record_object
-from comitia.node.tls.keyring import KeysError
+from comitia.node.tls.keyring import KeysError, generate
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.protocols.pbft import PROTOCOL
 
@@ -49,6 +49,14 @@ def test_each_client_takes_a_free_key(client_file):
     with pytest.raises(KeysError, match="other clients use c2"):
         read_client_file(client_file, "c2")
     first.release()
+    assert read_client_file(client_file).keyring.id == -2
+
+
+def test_a_running_client_keeps_its_name_when_the_key_is_renewed(client_file):
+    running = read_client_file(client_file)
+    generate(running.keyring.directory, [-2], anew=True)
+    assert read_client_file(client_file).keyring.id == -3
+    running.release()
     assert read_client_file(client_file).keyring.id == -2
 
 

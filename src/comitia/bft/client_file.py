@@ -8,6 +8,7 @@ import os
 import tomllib
 import weakref
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
 
@@ -17,7 +18,7 @@ from comitia.bft.replica_links import GatewaySettings
 from comitia.kernel import NodeId
 from comitia.node.config import TIMEOUT_MS, Config, ConfigError, pairs
 from comitia.node.settings.general import SHORTEST_TIMEOUT_MS
-from comitia.node.tls.keyring import Keyring, KeysError, number_of, write_atomically
+from comitia.node.tls.keyring import Keyring, KeysError, name_of, number_of, write_atomically
 from comitia.system.addresses import Address
 
 
@@ -71,8 +72,8 @@ def read_client_file(path: str | os.PathLike[str], client: str | None = None) ->
             raise KeysError(f"{name} is a replica; a client needs a key such as c1")
         keyring = Keyring(directory, number_of(name))
         settings = GatewaySettings(keyring, file.addresses(), file.cluster, file.timeout_ms)
-        if (descriptor := _reserve(keyring.own)) is not None:
-            settings.release = weakref.finalize(settings, os.close, descriptor)
+        if (locks := _reserve(keyring)) is not None:
+            settings.release = weakref.finalize(settings, locks.close)
             return settings
     raise KeysError(
         f"{path}: other clients use {', '.join(names)}, and each needs its own key: make one with "
@@ -80,17 +81,23 @@ def read_client_file(path: str | os.PathLike[str], client: str | None = None) ->
     )
 
 
-def _reserve(key: Path) -> int | None:
-    """Return a descriptor that locks the file `key`, or None if another one does."""
-    descriptor = os.open(key, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        os.close(descriptor)
-        return None
-    except OSError:
-        return descriptor  # no locks on this file system; the replicas still refuse a second user
-    return descriptor
+def _reserve(keyring: Keyring) -> ExitStack | None:
+    """Return the locks that reserve the name of `keyring`, or None if another client has them.
+
+    A renewal replaces the file of the key, and a read-only directory takes no file for the name.
+    So a client locks both.
+    """
+    of_name = keyring.directory / f".{name_of(keyring.id)}.lock"
+    with ExitStack() as locks:
+        for path, flags in (keyring.own, os.O_RDONLY), (of_name, os.O_RDONLY | os.O_CREAT):
+            try:
+                locks.callback(os.close, descriptor := os.open(path, flags, 0o644))
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return None
+            except OSError:
+                continue  # this lock is impossible here; the replicas still refuse a second user
+        return locks.pop_all()
 
 
 def write_client_file(
