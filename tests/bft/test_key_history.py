@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from captured_logs import captured_logs
 
 from comitia.bft import InvalidReceipt, Receipt, history_exchange, verify_receipt
 from comitia.bft.receipt_signatures import Endorsement, Execution
@@ -51,12 +52,15 @@ class Life:
         record = self.record = self.record.after(self.change(ids), slot)
         self.epoch += 1
         period = Period(self.cluster, self.epoch, slot, record.keys(of_clients=False))
-        certificates = {each.id: each.certificate for each in record.participants}
         if is_seen:
-            self.ring.follow_record(
-                RecordedKeys(certificates, {}, record.revoked, period, self.encoded)
-            )
+            self.follow(period)
         return period
+
+    def follow(self, period):
+        certificates = {each.id: each.certificate for each in self.record.participants}
+        self.ring.follow_record(
+            RecordedKeys(certificates, {}, self.record.revoked, period, self.encoded)
+        )
 
     def renew(self, id, slot, is_seen=True):
         generate(self.keys, [id], anew=True)
@@ -122,7 +126,8 @@ def test_retired_keys_sign_for_no_later_slot_and_no_later_cluster(life, verifies
     with open(exported) as old:  # the retired certificates return, as by an import
         (life.keys / "members.pem").write_text(
             (life.keys / "members.pem").read_text().replace(history, "")
-            + old.read().partition("-----BEGIN KEY")[0].partition("n4")[0]
+            + old.read().partition("-----BEGIN KEY")[0].partition("\nn4\n")[0]
+            + "\n"
             + history
         )
     assert not verifies(life, first, 99)
@@ -163,6 +168,25 @@ def test_the_earlier_key_stays_in_use_until_the_record_revokes_it(life):
     life.enact([1], slot=10)
     assert life.ring.seed == Keyring(life.keys, 1).seed == new
     assert old not in [key.seed for key in private_keys(life.keys, 1)]
+
+
+def test_a_renewal_leaves_members_pem_to_the_replica(life):
+    before = (life.keys / "members.pem").stat().st_ino
+    generate(life.keys, [1], anew=True)
+    assert (life.keys / "members.pem").stat().st_ino == before
+
+
+def test_a_replica_says_that_it_lacks_the_private_key_which_the_record_names(life):
+    def complaints(renew):
+        with captured_logs() as lines:
+            renew()
+        return [each for each in lines if "copy n1.pem" in each["event"]]
+
+    assert not complaints(lambda: life.renew(1, slot=10))
+    present = (life.keys / "n1.pem").read_text()
+    period = life.renew(1, slot=20, is_seen=False)
+    (life.keys / "n1.pem").write_text(present)  # as if the renewal had been on another machine
+    assert complaints(lambda: life.follow(period))
 
 
 def test_a_replica_signs_with_the_key_that_its_configuration_names():

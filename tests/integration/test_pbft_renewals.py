@@ -83,6 +83,29 @@ def test_three_owners_renew_their_keys_without_the_fourth_and_without_restarts(o
     assert set(verified["retired_signers"]) == set(verified["signers"]) - {"n4"}
     assert "were retired" in run("restore", backup, "--dry-run", "--keys", orgs.keys(3))
 
+
+@pytest.mark.campaign
+def test_an_owner_that_was_away_for_three_renewals_is_told_how_to_return(orgs):
+    ledger = orgs.connect(1)
+    receipt, _ = keep_receipt_and_backup(orgs, ledger)
+    orgs.stop(4)
+    for n in (1, 2, 3):
+        run("keys", "renew", orgs.keys(n), f"n{n}")
+        approve_renewal(orgs, n, (1, 2, 3))
+    orgs.start(4)
+    status = "status", "--client-config", orgs.directory / "4/client.toml"
+    advice = wait(lambda: re.search(r".*UNKNOWN.*", run(*status, code=None), re.S), "n4", 180)[0]
+    assert advice.count("fetch that file from an owner") == 3 and "start n" not in advice
+
+    orgs.stop(4)
+    shutil.copy(orgs.keys(1) / "members.pem", orgs.keys(4))
+    shutil.rmtree(orgs.directory / "4/data")
+    orgs.start(4)
+    wait(lambda: "HEALTHY" in run(*status, code=None), "n4 to vote", 180)
+    assert ": valid" in run("receipt", receipt, "--keys", orgs.keys(4))
+    orgs.stop(3)  # so nothing is served without n4
+    wait(lambda: is_served(lambda: ledger.transfer("c4", 1)), "the client to be served")
+
     # The fourth replica knows no present key of another.
     shutil.copy(orgs.keys(1) / "members.pem", orgs.keys(4))
     shutil.rmtree(orgs.directory / "4/data")

@@ -26,6 +26,14 @@ from comitia.system import time
 from comitia.system.addresses import Address
 
 
+def unknown_key_message(id: NodeId) -> str:
+    """Return the error for a replica that answers with a key which this machine does not know."""
+    return (
+        f"n{id} answers with a key that is not in {MEMBERS} here: if it was renewed, fetch that "
+        "file from an owner; docs/pbft-record.md has the steps, also for a replica that was away"
+    )
+
+
 class PeerPorts:
     """The peer addresses in a client.toml, and the key with which a tool connects to them."""
 
@@ -95,8 +103,7 @@ class PeerPorts:
         try:
             yield
         except ssl.SSLCertVerificationError as error:
-            reason = f"the key of n{id} is not in {MEMBERS} here: fetch that file from an owner"
-            raise ConnectionError(reason) from error
+            raise ConnectionError(unknown_key_message(id)) from error
         except (ssl.SSLError, ConnectionResetError, BrokenPipeError) as error:
             key = name_of(self._keyring.id)
             reason = f"it hangs up: it does not accept the key {key}, or runs an older version"

@@ -206,15 +206,19 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
 
 def _assess_replicas(replicas: ReplicaStatuses, failed: Mapping[int, str]) -> ClusterHealth:
     """Assess a Byzantine cluster from what f + 1 replicas say, and each against itself."""
+    from comitia.clients.peer_ports import unknown_key_message  # other clusters have no keys
+
     agreed, faulty = replicas.agreed, faulty_replicas(replicas)
     members = list(agreed.voters)
     troubles = {id: agreed.troubles[f"n{id}"] for id in members if f"n{id}" in agreed.troubles}
     connected = {peer.node for peer in agreed.peers if peer.connected}
     for id in sorted(set(members) - connected - replicas.keys()):
         troubles.setdefault(id, no_answer_message(id))
-    for id in replicas:
-        if troubles.get(id) == no_answer_message(id):
+    for id in [id for id, trouble in troubles.items() if trouble == no_answer_message(id)]:
+        if id in replicas:
             troubles[id] = f"n{id} runs, but the other replicas do not reach it"
+        elif failed.get(id) == unknown_key_message(id):
+            troubles[id] = failed[id]
     troubles = differing_replicas(replicas) | missing_code(replicas) | troubles | faulty
     tolerance = tolerance_of(agreed, len(members), len(troubles), len(faulty))
     served = _replica_services(replicas)

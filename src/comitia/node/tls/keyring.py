@@ -4,6 +4,7 @@
     keys/n1.pem          the private key of n1: for its machine alone, mode 0600
     keys/c1.pem          that of a client, c1
     keys/n1.5d0b91e2.pem an earlier private key of n1, which stays until the record revokes it
+    keys/.c1.lock        locked by the client that uses c1: see `comitia.bft.client_file`
     keys/n1.restored     the restored clusters in which n1 has run: see `restored_names.py`
     keys/voters.txt      optional: the only voters to which this machine's replica may change
 
@@ -285,6 +286,18 @@ class Keyring:
         self._recorded, self.history = recorded, history.reach(recorded.period, recorded.record)
         self._find_own_key()
         self.learn(self._store(recorded))
+        if recorded.period == self.history.present:  # earlier keys may have been deleted
+            self._check_own_key(recorded)
+
+    def _check_own_key(self, recorded: RecordedKeys) -> None:
+        own, name = recorded.certificates.get(self.id), name_of(self.id)
+        if own is not None and all(key.certificate != own for key in self.usable_keys()):
+            log.error(
+                f"the record names a key of {name} that is not here, so this replica cannot vote: "
+                f"copy {name}.pem from the machine on which it was renewed",
+                key=public_in(own).hex(),
+                directory=str(self.directory),
+            )
 
     def learn_periods(self, periods: Iterable[Period]) -> None:
         """Add `periods` to the history, once this replica follows a record."""
@@ -370,6 +383,7 @@ def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list
     path = directory / MEMBERS
     certificates = certificates_in(path) if path.exists() else {}
     history = history_in(path) if path.exists() else None
+    before = dict(certificates)
     new = [id for id in dict.fromkeys(ids) if anew or id not in certificates]
     for id in new:
         file, seed = directory / f"{name_of(id)}.pem", random.token_bytes(KEY_BYTES)
@@ -379,7 +393,7 @@ def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list
         write_atomically(file, text, 0o600)
         if history is None or earlier is None or id not in certificates:
             certificates[id] = certificate
-    if new:
+    if certificates != before:  # a needless write could undo that of a running replica
         write_members(path, certificates)
     return new
 
