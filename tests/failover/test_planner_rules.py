@@ -973,6 +973,80 @@ def test_the_alarm_names_the_command_after_a_recovery_that_truncates():
     assert group.alarms()["BLOCKED"].endswith("comitia mysql promote db1 --lose-writes")
 
 
+def return_with_older_disk(group, holder):
+    """Cut the power after two writes that `holder` has applied, and start db1 with one of them."""
+    for _ in range(2):
+        group.write("db2", *{holder} - {"db2"})
+    group.world = group.world.apply(holder).cut_power().restore("db1", 1)
+
+
+@KINDS
+def test_a_primary_with_an_older_disk_does_not_reopen_before_the_replicas_return(mariadb):
+    group = Group(mariadb=mariadb)
+    return_with_older_disk(group, "db2")
+    assert group.settle().epoch == 1
+    group.start("db2", "db3")
+    assert group.settle().epoch == 1
+    assert group.alarms()["BLOCKED"].endswith("comitia mysql promote db2 --lose-writes")
+
+
+@pytest.mark.parametrize("how", ["a replica returns", "the command", "--alone accept"])
+def test_a_primary_that_returns_alone_from_a_power_cut_reopens(how):
+    group = Group(alone="accept" if "accept" in how else "wait")
+    group.write("db2")
+    cut_power(group, "db1")
+    if how == "a replica returns":
+        group.start("db3")
+    elif how == "the command":
+        assert group.alarms()["BLOCKED"].endswith("comitia mysql promote db1")
+        group.step(group.planner().promote("db1", lose_writes=False))
+    assert group.settle().serving == "db1" and group.world.server("db1").writable
+
+
+def test_a_replica_outside_the_ack_set_also_proves_that_the_primary_has_older_data():
+    group = Group(count=4)
+    return_with_older_disk(group, "db4")
+    group.start("db2", "db3", "db4")
+    assert group.settle().epoch == 1
+    assert group.alarms()["BLOCKED"].endswith("comitia mysql promote db4 --lose-writes")
+
+
+def test_a_primary_that_has_lost_all_writes_of_its_own_does_not_testify(group):
+    for _ in range(2):
+        group.write("db2")
+    group.world = group.world.apply("db2")
+    group.write("db3", "db3", "db3")  # only a relay log has the last one
+    group.world = group.world.cut_power().restore("db1", 0)
+    group.start("db2", "db3")
+    assert group.settle().epoch == 1
+
+
+def test_the_alarm_never_advises_promoting_a_replica_with_filters():
+    group = Group(roles={"db3": "never-promote"})
+    group.write("db2", "db3")
+    group.world = group.world.apply("db3")
+    cut_power(group, "db2", "db3")
+    assert "promote db3" in group.alarms()["BLOCKED"]
+    assert "promote db2" in group.alarms({"db3": {"filtered": True}})["BLOCKED"]
+
+
+def test_the_alarm_does_not_prefer_a_replica_for_unacknowledged_writes_of_an_earlier_primary():
+    group = Group(count=4)
+    group.topology = replace(group.topology, floor=(Position.from_mariadb("0-9-90"),))
+    cut_power(group, "db3", "db4")
+    current, diverged = (
+        dict.fromkeys(("executed", "logged", "received"), Position.from_mariadb(gtids))
+        for gtids in ("0-9-90,0-1-95", "0-9-100")
+    )
+    observed = {"db3": current, "db4": diverged | {"source": "db2"}}
+    assert "promote db3" in group.alarms(observed)["BLOCKED"]
+
+
+def test_the_alarm_asks_to_kill_a_primary_that_may_still_acknowledge(group):
+    group.cut(["db1", "db2"], [CONTROLLER, "db3"])
+    assert "make sure that it is not running" in group.alarms()["BLOCKED"]
+
+
 def test_no_alarm_advises_losing_writes_while_a_failover_can_succeed(group):
     group.write("db2")
     group.kill("db1")
@@ -1089,7 +1163,7 @@ def test_a_domain_that_the_primary_has_never_logged_is_named_with_its_remedy(gro
     group.topology = replace(group.topology, floor=(migrated,))
     planner = group.planner({"db1": dict.fromkeys(("executed", "logged"), migrated)})
     assert not rehearse(planner).candidate
-    assert "gtid_domain_id = 7, gtid_seq_no = 5001" in rehearse(planner).obstacles[-1]
+    assert "gtid_domain_id = 7; SET gtid_seq_no = 5001" in rehearse(planner).obstacles[-1]
     with pytest.raises(Refused, match="as after a migration"):
         planner.switch("db2")
 

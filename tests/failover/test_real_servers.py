@@ -590,7 +590,8 @@ def test_the_remedy_for_a_migrated_primary_makes_the_failover_work(template, tmp
         primary = db.healthy()[0]
         if kind == "mariadb":  # on MySQL, a replica that lacks such transactions cannot connect
             position = db.sql(primary, "SELECT @@gtid_binlog_pos AS at")[0]["at"]
-            db.sql(primary, f"SET GLOBAL gtid_slave_pos = '{position},7-99-5000'")
+            # The primary's own domain is further than that of the migration.
+            db.sql(primary, f"SET GLOBAL gtid_slave_pos = '{position},7-99-1'")
             report = db.until(lambda r: "migration" in r.alarms.get("NO_FAILOVER", ""), "the alarm")
             remedy = report.rehearsal.obstacles[-1].partition(f"run on {primary}: ")[2]
             db.sql(primary, *remedy.split(";")[:-1])

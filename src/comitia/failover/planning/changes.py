@@ -142,8 +142,8 @@ class Changes(Situation):
         """Return the remedy if `name` lacks a domain that the primary has, but has never logged."""
         if not (unserved := self.unserved(name)).ranges:
             return ""
-        statements = " ".join(
-            f"SET gtid_domain_id = {each.domain}, gtid_seq_no = {each.last + 1}; "
+        statements = " ".join(  # a single SET would check the number against the old domain
+            f"SET gtid_domain_id = {each.domain}; SET gtid_seq_no = {each.last + 1}; "
             "CREATE DATABASE IF NOT EXISTS comitia;"
             for each in unserved.tips()
         )

@@ -72,6 +72,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """Whether such a copy has been interrupted, which leaves its data incomplete."""
     unfit: str = ""
     """The setting that keeps it from being a primary."""
+    filtered: bool = False
+    """Whether replication filters leave out writes that its position includes."""
     blocked: str = ""
     """What would make its promotion fail although its applier works: the lock of a backup."""
     unlogged: bool = False

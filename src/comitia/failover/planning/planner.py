@@ -183,24 +183,32 @@ class Planner(Promotion):
             )
         else:
             undecidable = self.cause() and self.missing_witness()
-        able = [name for name, found in self.seen.items() if not (found.unlogged or found.damaged)]
+        able = [n for n, s in self.seen.items() if not (s.unlogged or s.damaged or s.filtered)]
         if not (undecidable and able) or any(map(self.busy, self.policy.servers)):
             return ""
         best = max(able, key=self._completeness)
-        waiting = "" if old in self.seen else f"nothing is lost if {old} returns intact; otherwise "
-        return (
-            f"{waiting}{best} has the most writes in reach, and this gives up any others: "
+        advice = (
+            f"{best} has the most writes in reach, and this gives up any others: "
             f"comitia mysql promote {best} --lose-writes"
+        )
+        if old in self.seen:
+            return advice
+        return (
+            f"nothing is lost if {old} returns intact; otherwise make sure that it is not running, "
+            f"or two servers may take writes; {advice}"
         )
 
     def _completeness(self, name: str) -> tuple[object, ...]:
         """Return a key by which the server whose promotion loses the least is the greatest."""
-        found = self.seen[name]
+        topology, found = self.topology, self.seen[name]
         sound = not (self.errant(name) or self.gap(name))
         kept = found.executed if found.error else found.held
         includes = sum(not kept.lacking(each.held) for each in self.seen.values())
-        beside = self.same_site(name, self.topology.primary)
-        return sound, includes, not self.objection(name), not self.hindrance(name), beside
+        # One that was never pointed to this primary may be ahead only by an earlier one's writes.
+        pointed = topology.primary in (name, found.source) or name in topology.members
+        current = pointed and not any(map(kept.lacking, topology.floor))
+        beside = self.same_site(name, topology.primary)
+        return sound, current, includes, not self.objection(name), not self.hindrance(name), beside
 
     def cooldown_left_ms(self, cause: Cause) -> int:
         """Return how much longer the last failover with `cause` forbids another."""
@@ -225,7 +233,7 @@ class Planner(Promotion):
             if not topology.ack_set or self._waits_for_replicas():
                 obstacle = "no replica can acknowledge them"
         else:
-            obstacle = self.failover_obstacle()
+            obstacle = self.failover_obstacle() or self._uncompared_primary()
         if obstacle:
             return Plan(obstacle=f"{what}; no failover: {obstacle}")
         if left_ms:  # the cooldown limits moves, and this is none unless the server has lost writes
@@ -234,6 +242,21 @@ class Planner(Promotion):
             )
         failovers = dict(topology.failovers) | {cause: self.survey.now_ms}
         return self.begin("fence", f"failover, because {what}", failovers=tuple(failovers.items()))
+
+    def _uncompared_primary(self) -> str:
+        """Return why a restarted primary stays read-only until a replica answers.
+
+        Only a replica can show that it has an older disk, and no commit would return without one.
+        """
+        name, members = self.topology.primary, self.topology.members
+        if self.primary is None or self.policy.alone == "accept" or not members:
+            return ""
+        if any(other in members or self.may_acknowledge(other, name) for other in self.replicas):
+            return ""
+        return (
+            "no replica answers that could acknowledge its writes, or show that it has lost any; "
+            f"to reopen it nevertheless: comitia mysql promote {name}"
+        )
 
     def _waits_for_replicas(self) -> bool:
         """Return whether commits wait only because no member even tries to receive them."""

@@ -310,9 +310,14 @@ class Situation:
         """Return whether a restarted primary lacks what it had, as after a restore."""
         floor = [each for each in self.topology.floor if each != UNLOGGED]
         origins = {each.origin for part in (primary.logged, *floor) for each in part.ranges}
-        return any(map(primary.logged.lacking, floor)) or any(
-            each.origin in origins and not each.written_by(found.origin)
-            for name, found in self.replicas.items()
-            if name in self.topology.members
-            for each in primary.logged.lacking(found.held)
-        )
+        for name, found in self.replicas.items():
+            surplus = primary.logged.lacking(found.held)
+            surplus = [each for each in surplus if not each.written_by(found.origin)]
+            member = name in self.topology.members
+            if member and any(each.origin in origins for each in surplus):
+                return True
+            # Another replica may have diverged in an earlier epoch, and then stays below the floor.
+            current = member or not any(map(found.held.lacking, floor))
+            if current and any(each.written_by(primary.origin) for each in surplus):
+                return True
+        return any(map(primary.logged.lacking, floor))

@@ -93,8 +93,8 @@ class MariaDb(Dialect):
         """Check the settings that matter when the server starts, and renew `_truncates`."""
         rows = self.db.rows(
             "SELECT LOWER(variable_name) AS name FROM information_schema.system_variables "
-            "WHERE variable_name IN ('READ_ONLY', 'RPL_SEMI_SYNC_SLAVE_ENABLED') "
-            "AND global_value_origin = 'SQL'"
+            "WHERE global_value_origin = 'SQL' AND "
+            "variable_name IN ('READ_ONLY', 'RELAY_LOG_RECOVERY', 'RPL_SEMI_SYNC_SLAVE_ENABLED')"
         )
         # Once a statement has set a variable, the server no longer tells its value at the start.
         changed = {row["name"] for row in rows}
@@ -108,7 +108,8 @@ class MariaDb(Dialect):
             text = "its recovery from a power cut of all hosts may drop acknowledged writes"
             yield Finding(text, f"# remove {setting}", False)
         # The server does not show skip_slave_start, so a setting that it shows stands for it.
-        if not (prepared := role or self.variables["relay_log_recovery"] == "ON"):
+        recovers = self.variables["relay_log_recovery"] == "ON"
+        if not (prepared := role or (recovers and "relay_log_recovery" not in changed)):
             text = "after a restart it may acknowledge writes by itself"
             yield Finding(text, "skip_slave_start = ON", False)
         why = "a crash may leave its relay log damaged"

@@ -210,6 +210,7 @@ class Observer:
             **readers._asdict(),
             version=self.version,
             unfit=foreign_channel or self._unfit(channel),
+            filtered=bool(_filter(channel)),
             foreign_channel=foreign_channel,
             marked=self._marked,
             renumbered=self.variables["server_id"] == self._unused_id(name),
@@ -328,9 +329,8 @@ class Observer:
     def _unfit(self, channel: Row) -> str:
         if channel.get("sql_delay"):
             return "its replication is delayed"
-        for name, value in channel.items():
-            if name.startswith("replicate_") and value:
-                return f"it has the replication filter {name}"
+        if name := _filter(channel):
+            return f"it has the replication filter {name}"
         return next((each.text for each in self.findings if each.blocking), "")
 
     def _log_status_query(self) -> str:
@@ -362,6 +362,11 @@ def is_stream(session: Row) -> bool:
     # A killed one counts among the acknowledging connections until it has ended.
     killed = session["Command"] == "Killed" and session["User"].startswith(ACCOUNT_PREFIX)
     return bool(killed or session["Command"].startswith("Binlog Dump"))
+
+
+def _filter(channel: Row) -> str:
+    """Return the name of a replication filter of `channel`; empty if it has none."""
+    return next((name for name in channel if name.startswith("replicate_") and channel[name]), "")
 
 
 def _foreign_channel(channel: Row, channels: int) -> str:
