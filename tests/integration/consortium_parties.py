@@ -120,6 +120,11 @@ class Party:
         (self.home / f"{self}.pem").write_text(self.type("keys export keys"))
         return self.send(f"{self}.pem", *recipients)
 
+    def fetch_members(self, owner: Owner) -> None:
+        """Put the members.pem of `owner` in the place of its own."""
+        name = owner.send("keys/members.pem", self)
+        (self.home / name).rename(self.home / "keys" / name)
+
     def configure(self) -> None:
         """Note the cluster's present name and members."""
         self._write("client.toml")
@@ -198,7 +203,7 @@ class Owner(Party):
             )  # fmt: skip
 
     def stop(self) -> None:
-        self.check_running()
+        self._check_running()
         self._process.terminate()
         assert self._process.wait(PATIENCE_S) == 0, f"{self.replica} has not stopped cleanly"
         self._process = None
@@ -210,16 +215,22 @@ class Owner(Party):
             self._process.wait()
             self._process = None
 
+    def crash_and_restart(self) -> None:
+        self._check_running()
+        self.kill()
+        self.start()
+        self.await_record(bool, "the restart")
+
     def shut_down(self) -> None:
         super().shut_down()
         self.kill()
 
-    def check_running(self) -> None:
+    def _check_running(self) -> None:
         assert self._process.poll() is None, f"{self.replica} has ended: see {self.home}/log"
 
     def _record(self) -> dict | None:
         """Return the record as `comitia record show -o json` does, but without a process."""
-        self.check_running()
+        self._check_running()
         with self.world.network.visit(self.number), suppress(OperationError):
             return json.loads(as_json(read_record("127.0.0.1:7201")))["record"]
         return None

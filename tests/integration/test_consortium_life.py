@@ -183,6 +183,7 @@ class Life:
         for owner in self.members:
             owner.kill()
             (owner.home / "data").rename(owner.home / f"data before {name}")
+        self.liar.fetch_members(self.correct[0])  # its replica may have missed changes
         for owner in self.members:
             command = f"restore {file} --keys keys --data {name} --cluster-name {name} --yes"
             names.add(json.loads(owner.type(f"{command} -o json"))["made"]["cluster"])
@@ -204,8 +205,7 @@ class Life:
         except comitia.NotExecuted as error:
             self.world.note(f"the customer: {error}")
             if "fetch members.pem" in str(error):
-                name = self.correct[0].send("keys/members.pem", self.customer)
-                (self.customer.home / name).rename(self.customer.home / "keys" / name)
+                self.customer.fetch_members(self.correct[0])
         return self.customer.program.has_paid_since(since_s)
 
     # What the changes share
@@ -218,9 +218,7 @@ class Life:
             is_late = partial(self._has_taken_effect, owner)
             owner.type(f"record approve {options} --keys keys", unless=is_late)
             if crashes and owner is last_before_crash:
-                crashes.kill()
-                crashes.start()
-                crashes.await_record(bool, "the restart")
+                crashes.crash_and_restart()
 
     def _has_taken_effect(self, owner: Owner) -> bool:
         """With the attack `false-approvals`, two correct owners can complete a quorum."""
@@ -242,10 +240,8 @@ class Life:
         self.liar.attacks = draw_attacks(self.rng, self.rng.choice(ATTACKS))
 
     def go_through(self, change: Callable[[], None]) -> None:
-        self.liar.check_running()
-        self.liar.kill()
         self._draw_attacks()
-        self.liar.start()
+        self.liar.crash_and_restart()
         change()
         self.await_payments()
         self.check_accusations()
