@@ -78,6 +78,15 @@ def test_the_first_call_that_stores_a_plain_set_is_undone_whatever_the_data(inst
     assert machine.object.count == 0 and is_compared(machine)
 
 
+def test_a_set_beside_a_value_that_cannot_be_loaded_stops_no_replica(install):
+    header = "class Key:\n    def __init__(self): self.a = 1\n"
+    header += "    def __setstate__(self, state): raise KeyError\n"
+    machine = founded(app := install(source(stored="[{1}, Key()]", header=header)))
+    with pytest.raises(comitia.NotDeterministic, match=r"App\.store was undone: .* holds a set"):
+        call(machine, app, "store")
+    assert machine.object.count == 0
+
+
 def test_the_bookkeeping_of_pydantic_is_no_stored_set(install):
     pytest.importorskip("pydantic")
     header = "import pydantic\nclass Model(pydantic.BaseModel):\n    names: object\n"

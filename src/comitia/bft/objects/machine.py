@@ -47,7 +47,7 @@ from comitia.embedded.machine import CHUNK, MAX_INLINE_ENTRIES, OutdatedCode
 from comitia.embedded.record_fields import fields
 from comitia.embedded.serialization import SerializationError, TooManyEntries
 from comitia.embedded.serialization.reduction import storage_of
-from comitia.embedded.stored_sets import has_set, may_use_set_order, stored_set
+from comitia.embedded.stored_sets import STORED_SET, has_set, may_use_set_order, stored_set
 from comitia.kernel import DecodeError, NodeId
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, OnReplies
@@ -483,8 +483,7 @@ class BftObjectMachine(OpaqueObjectMachine):
         is_refusing = self.header.refuses_sets and may_use_set_order(self.code.kind)
         had_set, stores_set = (has_set(at, SORTED_SETS) for at in (classes_before, classes_after))
         if is_refusing and stores_set and not had_set and not method.is_query:
-            # All replicas have the same copy, whatever their own objects have cached.
-            text = f"{method.name} was undone: {self.code.plain_set(serializer.load(after))}"
+            text = f"{method.name} was undone: {self._set_in(after)}"
             self._undo(command, before, text)
             return UNDONE + text.encode(), []
         if (reply, after) != (second_reply, second_after):
@@ -506,6 +505,13 @@ class BftObjectMachine(OpaqueObjectMachine):
                 "remains, so check first, and change afterwards"
             )
         return reply, [digest(before), digest(after)]
+
+    def _set_in(self, saved: bytes) -> str:
+        """Name the set in a copy, which is equal at all replicas, whatever they have cached."""
+        try:
+            return self.code.plain_set(self.code.serializer.load(saved))
+        except DecodeError:  # the call has also stored a value that cannot be loaded
+            return STORED_SET.format(place=self.kind.__name__, name=self.kind.__name__)
 
     def _advice(self) -> str:
         if self.header.code and (name := stored_constant(self.object, self.code.program)):
