@@ -17,7 +17,15 @@ from comitia.node.admin.attestation import SignedStatement, StateStatement, dige
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
 from comitia.node.tls.key_exchange import import_certificates, own_certificates
 from comitia.node.tls.key_history import Period
-from comitia.node.tls.keyring import Keyring, RecordedKeys, generate, history_in, private_keys
+from comitia.node.tls.keyring import (
+    Keyring,
+    RecordedKeys,
+    certificates_in,
+    generate,
+    history_in,
+    private_keys,
+    write_members,
+)
 from comitia.ops.byzantine.certificate import Certificate, NotCertified, check_certificate
 from comitia.ops.byzantine.restored_record import latest_record
 from comitia.ops.byzantine.trust import Trust
@@ -77,7 +85,8 @@ class Life:
             return False
 
     def backup_verifies(self, seeds, slot, cluster="first"):
-        header, file = header_of(cluster, slot), self.keys.parent / "backup"
+        voters = tuple(seeds)  # a forger chooses them
+        header, file = header_of(cluster, slot, voters=voters), self.keys.parent / "backup"
         text = msgspec.json.encode(StateStatement(b"", header, 0, digest_of([b"state"])))
         signed = tuple(
             SignedStatement(id, text, Ed25519(seed, ()).sign(signed_bytes(text)))
@@ -93,8 +102,8 @@ class Life:
                 return False
 
 
-def header_of(cluster, slot, record=b""):
-    return BackupHeader(cluster, "pbft", "1", 0, slot, 0, IDS, 0, record=record)
+def header_of(cluster, slot, record=b"", voters=IDS):
+    return BackupHeader(cluster, "pbft", "1", 0, slot, 0, voters, 0, record=record)
 
 
 @pytest.fixture
@@ -133,6 +142,27 @@ def test_retired_keys_sign_for_no_later_slot_and_no_later_cluster(life, verifies
     assert not verifies(life, first, 99)
 
 
+@pytest.mark.parametrize("verifies", [Life.receipt_verifies, Life.backup_verifies])
+def test_keys_that_a_file_lists_and_the_record_lacks_vouch_for_nothing(life, verifies):
+    generate(life.keys, [5, 6, 7])  # as if the owner had imported them from the liar n4
+    assert not verifies(life, life.seeds(4, 5, 6, 7), 9)
+    assert verifies(life, life.seeds(1, 2), 9)
+
+
+@pytest.mark.parametrize("verifies", [Life.receipt_verifies, Life.backup_verifies])
+def test_a_copy_of_the_history_revives_no_key_that_its_reader_has_replaced(
+    life, verifies, tmp_path
+):
+    stolen, path = life.seeds(1, 2), life.keys / "members.pem"
+    generate(tmp_path / "new", [1])
+    certificates = certificates_in(path) | certificates_in(tmp_path / "new/members.pem")
+    del certificates[2]
+    write_members(path, certificates)
+    assert not verifies(life, stolen, 99)
+    assert not verifies(life, life.seeds(4), 99), "fewer keys lower no threshold"
+    assert verifies(life, {1: private_keys(tmp_path / "new", 1)[0].seed, **life.seeds(4)}, 99)
+
+
 def test_a_period_before_a_gap_counts_only_once_its_end_is_known(life):
     first = life.seeds(1, 2)
     missed = life.renew(1, slot=10, is_seen=False)
@@ -142,10 +172,48 @@ def test_a_period_before_a_gap_counts_only_once_its_end_is_known(life):
     assert life.receipt_verifies(first, 8) and not life.receipt_verifies(first, 15)
 
 
-def test_a_period_needs_f_plus_one_members_and_is_never_imported(life, tmp_path, monkeypatch):
+@pytest.fixture
+def exchange(life, monkeypatch):
     monkeypatch.setattr(history_exchange, "COUNT_MS", 0)
     host = SimpleNamespace(peers=SimpleNamespace(connected=[], connections_made=0))
-    exchange = history_exchange.HistoryExchange(host, make(1, IDS), life.ring)
+    return history_exchange.HistoryExchange(host, make(1, IDS), life.ring)
+
+
+def tell(exchange, periods, *senders):
+    for src in senders:
+        exchange.on_message(src, history_exchange.PREFIX + msgspec.msgpack.encode(periods))
+    exchange.poll()
+
+
+@pytest.mark.parametrize(("epoch", "slot"), [(99, 0), (0, 10**9)])
+def test_thieves_cannot_tell_a_replica_that_lags_of_periods_for_later_slots(
+    life, exchange, epoch, slot
+):
+    stolen, keys = life.seeds(2, 3), life.ring.history.present.keys
+    tell(exchange, [Period("first", epoch - 1, 0, keys), Period("first", epoch, slot, keys)], 2, 3)
+    life.renew(2, slot=10)
+    life.renew(3, slot=20)
+    exchange.poll()
+    assert life.receipt_verifies(stolen, 10) and not life.receipt_verifies(stolen, 21)
+
+
+def test_the_message_of_a_key_counts_no_more_once_that_key_is_retired(life, exchange):
+    invented = Period("invented", 1, 0, ((1, b"key"),))
+    tell(exchange, [invented], 2)
+    life.renew(2, slot=10)
+    tell(exchange, [invented], 3)
+    assert invented not in life.ring.history.periods
+
+
+def test_a_period_that_came_early_is_taken_once_the_replica_has_passed_it(life, exchange):
+    missed = life.renew(1, slot=10, is_seen=False)
+    tell(exchange, [missed], 3, 4)
+    life.renew(2, slot=20)
+    exchange.poll()
+    assert missed in life.ring.history.periods
+
+
+def test_a_period_needs_f_plus_one_members_and_is_never_imported(life, tmp_path, exchange):
     period = Period("earlier", 1, 9, ((1, b"key"),))
     message = history_exchange.PREFIX + msgspec.msgpack.encode([period, period])
     for src, payload in (2, message), (2, message), (7, message), (3, message[:-1]):

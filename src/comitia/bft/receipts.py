@@ -26,7 +26,7 @@ from comitia.errors import Error
 from comitia.kernel import NodeId
 from comitia.machines.reply import Failure, Reply, unpack_replies
 from comitia.machines.state_machine import Command
-from comitia.node.tls.key_history import KeyHistory
+from comitia.node.tls.key_history import KeyHistory, witnesses_for
 from comitia.node.tls.keyring import MEMBERS, history_in, members_file, name_of, replica_keys
 from comitia.protocols.pbft.keys import Ed25519
 
@@ -219,15 +219,15 @@ def check_receipt(
         ).signed_bytes
     except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
         raise InvalidReceipt(f"this is no receipt: {error}") from error
-    present = {id: key for id, key in keys.items() if id > 0}  # a client is no witness
-    for trusted in *(history.keys_for(file.cluster, file.slot) if history else ()), present:
+    listed = {id: key for id, key in keys.items() if id > 0}  # a client is no witness
+    for trusted, replicas in witnesses_for(file.cluster, file.slot, listed, history):
         verify = Ed25519.of(b"", trusted).verify
         valid = {id: each for id, each in file.signatures.items() if verify(id, statement, each)}
-        if len(valid) >= (needed := signatures_needed(len(trusted))):
+        if len(valid) >= (needed := signatures_needed(replicas)):
             break
     else:
         raise InvalidReceipt(
-            f"the receipt needs {needed} signatures of these {len(present)} replicas, and has "
+            f"the receipt needs {needed} signatures of these {replicas} replicas, and has "
             f"{len(valid)}: it was changed, or this {MEMBERS} lacks the keys of its slot"
         )
     if cluster not in (None, file.cluster):

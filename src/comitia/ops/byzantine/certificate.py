@@ -10,6 +10,7 @@ import msgspec
 from comitia.kernel.message import Record
 from comitia.node.admin.attestation import PublicKey, SignedStatement, StateStatement, digest_of
 from comitia.node.storage.backup_file import Backup
+from comitia.node.tls.key_history import witnesses_for
 from comitia.ops.byzantine.trust import Trust
 from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.cluster_status import node_names
@@ -68,8 +69,8 @@ def check_certificate(
     trust = trust or Trust(dict(certificate.keys), "in the file itself; --keys checks with yours")
     if trust.cluster not in (None, header.cluster):
         raise NotCertified(f"{backup.path} is of cluster {header.cluster!r}, not {trust.cluster!r}")
-    periods = trust.history.keys_for(header.cluster, header.slot) if trust.history else ()
-    for trusted in *(replace(trust, keys=keys) for keys in periods), trust:
+    for keys, replicas in witnesses_for(header.cluster, header.slot, trust.keys, trust.history):
+        trusted = replace(trust, keys=keys)
         statements = [
             (each.replica, statement_of(each, trusted)) for each in certificate.attestations
         ]
@@ -79,7 +80,7 @@ def check_certificate(
             if statement is not None and (statement.header, statement.digest) == (header, digest)
         }.intersection(header.voters)
         # A forger chooses the header, so the header may raise the threshold, but never lower it.
-        needed = max(trusted.needed, max_faulty(len(header.voters)) + 1)
+        needed = max_faulty(max(replicas, len(header.voters))) + 1
         line = (
             f"signed by {node_names(signers) or 'no replica'}, according to the keys {trust.source}"
         )
