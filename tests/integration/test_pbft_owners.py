@@ -195,6 +195,16 @@ def test_owners_revoke_a_key_and_replace_an_organisation(organisations):
     assert "restart the replica" in orgs.record("approve", 1, "--code", "installed", code=1)
     assert "never returns" in orgs.record("approve", 1, "--add", orgs.directory / "4.pem", code=1)
 
+    for number in (1, 2):  # the second dismissal has the name of the last change
+        shown = orgs.record("approve", 1, "--dismiss", "n4")
+        name = re.search(r"plan: approve (\w+)", shown)[1]
+        assert "has taken effect" not in shown, number
+        for owner, approvers in ((2, "n1"), (3, "n1 n2")):
+            line = f"{name}: approved by {approvers};"
+            wait(lambda line=line, owner=owner: line in orgs.record("show", owner), line)
+            assert ("has taken effect" in orgs.record("approve", owner, name)) == (owner == 3)
+        wait(lambda: "no open proposals" in orgs.record("show", 1), "the dismissal")
+
     newcomer = orgs.make_keys(5)
     client, replica = participants_in(newcomer)
     with pytest.raises(OperationError, match="forged"):

@@ -77,7 +77,7 @@ class RecordKeeper(Agreement):
     def request_for(self, decision: bytes) -> Callable[[int], Request]:
         wanted = msgspec.msgpack.decode(decision, type=Decision)
         change = wanted.change if wanted.withdraws else self._checked(wanted.change)
-        return lambda token: Approve(token, change, wanted.withdraws)
+        return lambda token: Approve(token, change, wanted.withdraws, wanted.basis)
 
     def _checked(self, change: Change) -> Change:
         """Return `change` as this replica approves it.  Raises ValueError."""

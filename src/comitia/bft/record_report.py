@@ -44,6 +44,8 @@ class Decision(Record):
 
     change: Change
     withdraws: bool = False
+    basis: bytes = b""
+    """As in `Approve`.  Released replicas ignore it."""
 
 
 def participants_of(

@@ -13,6 +13,7 @@ from comitia.protocols.pbft import PROTOCOL, Symbolic
 from comitia.protocols.pbft.approvals import (
     BALLOT_PREFIX,
     ENACTED_PREFIX,
+    OUTDATED_PLAN,
     adoption_wish,
     decode_enacted,
     encode_ballot,
@@ -173,6 +174,24 @@ def test_approvals_outlast_unrelated_changes_only():
         cluster.submit(id, encode_ballot(Ballot(1, number, (REVOKE,))))
     assert cluster.clients() == [-2, -1] and cluster.nodes[4].record.code == "v2"
     assert [len(node.lineage) for node in cluster.nodes.values()] == 4 * [3]
+
+
+@pytest.mark.parametrize(
+    ("first", "refusals"),
+    [(Change((Participant(-3, b"a rival's"),)), [OUTDATED_PLAN]), (Change(code="v2"), [])],
+    ids=["the same name", "unrelated"],
+)
+def test_a_ballot_that_another_change_overtakes_approves_only_what_was_shown(first, refusals):
+    """To add c3 must not become to replace the key of c3."""
+    cluster, add = Consortium(), Change((Participant(-3, b"new"),))
+    cluster.approve(first, 1, 2)
+    cluster.ask(3, Approve(99, add, basis=cluster.nodes[3].record.basis_of(add)), settle=False)
+    delayed = cluster.lose(ClientRequest)
+    cluster.approve(first, 4)
+    cluster.deliver(*delayed)
+    cluster.elapse(lambda: cluster.nodes[3].approval is None)
+    assert (add in cluster.nodes[1].record.ballot_of(3).changes) == (not refusals)
+    assert [reason for _, _, reason in cluster.refusals] == refusals
 
 
 def test_a_change_is_the_last_slot_of_its_configuration():

@@ -35,6 +35,7 @@ from comitia.ops.byzantine.tolerance import describe_size
 from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.cluster_status import node_names
 from comitia.ops.errors import OperationError
+from comitia.protocols.pbft.approvals import OUTDATED_PLAN
 from comitia.protocols.pbft.record import Change, ClusterRecord, Participant
 
 START_S, POLL_S = 10.0, 0.2
@@ -48,6 +49,20 @@ class _Answer(msgspec.Struct):
     replica: NodeId
     challenge: str
     report: RecordReport
+
+
+class Plan(NamedTuple):
+    """What an owner is about to approve."""
+
+    change: Change
+    record: ClusterRecord
+    """The record for which `lines` hold."""
+    lines: list[str]
+
+    def has_taken_effect(self, report: RecordReport) -> bool:
+        """Return whether `report` shows the change; an equal dismissal may have preceded it."""
+        record = report.record or self.record
+        return record.last_change == self.change.name and record.slot != self.record.slot
 
 
 def read_record(node: str) -> RecordReport:
@@ -99,20 +114,21 @@ def _first_record(keys: Path, answer: _Answer) -> Change:
         raise OperationError(f"{keys}: {error}") from error
 
 
-def describe_adoption(node: str, keys: Path) -> list[str]:
-    """Return what `adopt` would approve; nothing if there is a record."""
+def plan_adoption(node: str, keys: Path) -> Plan | None:
+    """Describe what `adopt` would approve; None if there is a record."""
     if (answer := _ask(node)).report.record is not None:
-        return []
+        return None
     change, empty = _first_record(keys, answer), ClusterRecord()
-    return [*effects(change, empty), _tolerance_after(node, empty, change)]
+    return Plan(change, empty, [*effects(change, empty), _tolerance_after(node, empty, change)])
 
 
-def adopt(node: str, keys: Path, code: str = "") -> RecordReport:
-    """Approve the first record: the present replicas, and all clients in `members.pem`."""
+def adopt(node: str, keys: Path, code: str = "", planned: Plan | None = None) -> RecordReport:
+    """Approve the first record: `planned`, or else the replicas and all clients in members.pem."""
     answer = _ask(node)
     if answer.report.record is not None:
         return answer.report
-    decision = Decision(replace(_first_record(keys, answer), code=code))
+    change = _first_record(keys, answer) if planned is None else planned.change
+    decision = Decision(replace(change, code=code))
     deadline_s = time.monotonic() + START_S
     while True:
         try:
@@ -123,15 +139,6 @@ def adopt(node: str, keys: Path, code: str = "") -> RecordReport:
         time.sleep(POLL_S)
 
 
-class Plan(NamedTuple):
-    """What an owner is about to approve."""
-
-    change: Change
-    record: ClusterRecord
-    """The record for which `lines` hold."""
-    lines: list[str]
-
-
 def plan(node: str, change: Change | str, renewed: Collection[NodeId] = ()) -> Plan | None:
     """Describe `change`, or the open proposal of that name; None if it has just taken effect.
 
@@ -140,7 +147,7 @@ def plan(node: str, change: Change | str, renewed: Collection[NodeId] = ()) -> P
     report = read_record(node)
     if (record := report.record) is None:
         raise OperationError(NO_RECORD)
-    if record.last_change == change:
+    if _has_taken_effect(report, change):
         return None
     change = _named(report, change) if isinstance(change, str) else change
     if objection := record.objection(change):
@@ -183,20 +190,19 @@ def _tolerance_after(node: str, record: ClusterRecord, change: Change) -> str:
 def approve_plan(node: str, keys: Path, planned: Plan) -> RecordReport:
     """Approve the change in `planned`, unless it would now do something else than the plan says."""
     report, change = read_record(node), planned.change
-    record = report.record or planned.record
-    if record.last_change == change.name != planned.record.last_change:
+    if planned.has_taken_effect(report):
         return report
-    is_same = effects(change, record) == effects(change, planned.record)
-    if not is_same or record.replicas != planned.record.replicas:
-        raise OperationError("the record has changed since this plan was made; try again")
-    return approve(node, keys, change)
+    basis = planned.record.basis_of(change)
+    if (report.record or planned.record).basis_of(change) != basis:
+        raise OperationError(OUTDATED_PLAN)
+    return _decide(node, keys, Decision(change, basis=basis))
 
 
 def approve(node: str, keys: Path, change: Change | str) -> RecordReport:
     """Approve `change`, or the open proposal of that name; return once the log has the approval."""
     if isinstance(change, str):
         report = read_record(node)
-        if report.record is not None and report.record.last_change == change:
+        if _has_taken_effect(report, change):
             return report
         change = _named(report, change)
     return _decide(node, keys, Decision(change))
@@ -227,6 +233,12 @@ def _installed_code(node: str) -> str:
             "after installing other code, restart the replica"
         )
     return facts["code_installed"]
+
+
+def _has_taken_effect(report: RecordReport, name: Change | str) -> bool:
+    """Return whether the last change has this `name`, and was not proposed again."""
+    is_last = report.record is not None and report.record.last_change == name
+    return is_last and all(each.name != name for each in report.proposals)
 
 
 def _named(report: RecordReport, name: str) -> Change:

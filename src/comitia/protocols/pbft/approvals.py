@@ -48,6 +48,7 @@ ENACTED_PREFIX = MEMBERSHIP_PREFIX + b"\xc1enacted"
 MAX_APPROVALS = 32
 """The most proposals in one ballot."""
 MAX_BALLOT_BYTES = 1 << 19
+OUTDATED_PLAN = "the record has changed since this plan was made; try again"
 
 
 def encode_ballot(ballot: Ballot) -> bytes:
@@ -195,6 +196,8 @@ class Approvals(Section):
                 return ""
             return None if request.withdraws else self.objection_to_adoption(change) or None
         objection = record.objection(change)
+        if not objection and request.basis not in (b"", record.basis_of(change)):
+            objection = OUTDATED_PLAN  # a liar can complete another change just before this ballot
         is_overtaken = cast is not None and cast.epoch != self.configuration.epoch
         if record.last_change == change.name and (objection or is_overtaken):
             return "that change has taken effect" if request.withdraws else ""

@@ -86,6 +86,8 @@ class Approve(Request):
     token: int
     change: Change
     withdraws: bool = False
+    basis: bytes = b""
+    """The `ClusterRecord.basis_of` the change that the owner has seen; empty for any."""
 
 
 class ClusterRecord(Record):
@@ -126,6 +128,16 @@ class ClusterRecord(Record):
         """
         participants = tuple(replace(each, address="") for each in self.participants)
         return ClusterRecord(participants, revoked=self.revoked)
+
+    def basis_of(self, change: Change) -> bytes:
+        """Return a digest of the entries on which the meaning of `change` depends.
+
+        Only a change that `supersedes` it alters them.
+        """
+        participants = [each for each in self.participants if each.id > 0 or each.id in change.ids]
+        dismissed = [each for each in self.dismissed if each[0] in change.dismiss]
+        entries = participants, change.code and self.code, dismissed
+        return blake2b(msgspec.msgpack.encode(entries), digest_size=NAME_BYTES).digest()
 
     def objection(self, change: Change) -> str:
         """Return why `change` cannot be applied to this record; "" if it can."""

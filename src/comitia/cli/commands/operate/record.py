@@ -119,12 +119,12 @@ def adopt(yes: bool, node: str, keys: Path) -> None:
     Once a quorum has approved the same keys, the record alone decides who the clients and the
     replicas are: `comitia members`, voters.txt and edits of members.pem change them no more.
     """
-    from comitia.ops.byzantine.record import adopt, describe_adoption
+    from comitia.ops.byzantine.record import adopt, plan_adoption
 
-    if lines := describe_adoption(node, keys):
-        _print_plan("adopt a record, for good", lines)
+    if planned := plan_adoption(node, keys):
+        _print_plan("adopt a record, for good", planned.lines)
         _confirm(yes)
-    _print(adopt(node, keys))
+    _print(adopt(node, keys, planned=planned))
 
 
 @command.command(epilog="Example: comitia record approve --add shop.pem --keys keys")
@@ -205,7 +205,7 @@ def approve(
         return
     _confirm(yes)
     _print(report := approve_plan(node, keys, planned))
-    if report.record is not None and report.record.last_change == planned.change.name:
+    if planned.has_taken_effect(report):
         click.echo(TAKEN_EFFECT)
 
 
