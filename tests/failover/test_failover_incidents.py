@@ -243,7 +243,7 @@ def all_hosts_lose_power_while_the_replicas_lag(seed):
     run.lagging.update(("db2", "db3"))
     for _ in range(2):
         run.write()
-        run.cut_power()
+        run.cut_power(run.names)
         run.wait(10)
     run.write()
 
@@ -252,7 +252,7 @@ def all_hosts_lose_power_and_recovery_truncates(seed):
     run = Incident(seed, truncates=True)
     run.lagging.update(("db2", "db3"))
     run.write()
-    run.cut_power()
+    run.cut_power(run.names)
     run.wait(10)
     run.change("db1", truncates=False)  # the administrator follows the warning too late
     run.trouble("restart", "db1")

@@ -165,6 +165,20 @@ def test_an_old_primary_that_fetches_its_own_writes_without_acknowledging_skips_
     assert not skipped()
 
 
+def test_a_primary_that_reopens_before_any_replica_answers_may_have_an_older_disk():
+    def missing():
+        policy = Policy(servers=("db1", "db2", "db3"), silence_ms=0)
+        world, topology = settle(World.replicating(3, True), Topology(), policy)
+        world = world.write("db1").receive("db2").apply("db2").cut_power().restore("db1", 0)
+        world, topology = settle(world, topology, policy)
+        return world.missing(topology)
+
+    broken = edited("it does not wait", Changes.uncompared_primary, "restarted and members", "0")
+    with replace(broken, owner=Changes).patched():
+        assert missing()
+    assert not missing()
+
+
 def test_a_switch_that_takes_the_replicas_away_first_hangs():
     def switched():
         policy = Policy(servers=("db1", "db2", "db3"))

@@ -981,19 +981,28 @@ def return_with_older_disk(group, holder):
 
 
 @KINDS
-def test_a_primary_with_an_older_disk_does_not_reopen_before_the_replicas_return(mariadb):
+@pytest.mark.parametrize("during_failover", [False, True])
+def test_a_primary_with_an_older_disk_does_not_reopen_before_the_replicas_return(
+    mariadb, during_failover
+):
     group = Group(mariadb=mariadb)
     return_with_older_disk(group, "db2")
-    assert group.settle().epoch == 1
+    if during_failover:
+        group.step(group.planner().begin("fence", "a failover just before the power cut"))
+    group.settle()
     group.start("db2", "db3")
-    assert group.settle().epoch == 1
+    group.settle()
+    assert not any(each.writable for each in group.world.servers)
     assert group.alarms()["BLOCKED"].endswith("comitia mysql promote db2 --lose-writes")
 
 
+@pytest.mark.parametrize("during_failover", [False, True])
 @pytest.mark.parametrize("how", ["a replica returns", "the command", "--alone accept"])
-def test_a_primary_that_returns_alone_from_a_power_cut_reopens(how):
+def test_a_primary_that_returns_alone_from_a_power_cut_reopens(how, during_failover):
     group = Group(alone="accept" if "accept" in how else "wait")
     group.write("db2")
+    if during_failover:
+        group.step(group.planner().begin("fence", "a failover just before the power cut"))
     cut_power(group, "db1")
     if how == "a replica returns":
         group.start("db3")

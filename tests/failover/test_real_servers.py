@@ -585,6 +585,27 @@ def test_a_power_cut_loses_no_write_that_only_relay_logs_had_besides_the_primary
     assert db.healthy()[0] == primary and all(has(db, primary, number) for number in written)
 
 
+def test_a_primary_that_returns_first_with_an_older_disk_is_not_reopened(template, tmp_path, kind):
+    with deployed(kind, tmp_path, template) as db:
+        primary, *replicas = db.healthy()
+        db.client.request("pause")  # the snapshot stops the server for a moment
+        snapshot = db.servers.back_up(primary)
+        number = write(db)
+        wait(lambda: all(has(db, name, number) for name in replicas), "the write")
+        for name in NAMES:
+            db.servers.kill(name)
+        db.servers.restore(primary, snapshot)
+        db.servers.start(primary)
+        db.client.request("resume")
+        db.until(lambda r: "no replica answers" in r.alarms.get("BLOCKED", ""), "the alarm")
+        for name in replicas:
+            db.servers.start(name)
+        report = db.until(lambda r: "--lose-writes" in r.alarms.get("BLOCKED", ""), "the advice")
+        command = report.alarms["BLOCKED"].rpartition(": comitia ")[2].split()
+        assert comitia(*command, "--yes", f"--node={db.controllers.nodes[0]}").returncode == 0
+        assert has(db, replaced(db, primary), number)
+
+
 def test_the_remedy_for_a_migrated_primary_makes_the_failover_work(template, tmp_path, kind):
     with deployed(kind, tmp_path, template) as db:
         primary = db.healthy()[0]

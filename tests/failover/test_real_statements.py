@@ -472,6 +472,25 @@ def test_a_replica_gets_a_new_source_and_acknowledges_while_a_dump_holds_its_app
     assert len(pair.sql("db2", written)) == 3
 
 
+def test_a_parallel_applier_that_is_killed_behind_a_dump_applies_each_write_once(pair):
+    def use_workers(count):
+        variable = "slave_parallel_threads" if pair.mariadb else "replica_parallel_workers"
+        pair.sql("db2", "STOP REPLICA", f"SET GLOBAL {variable} = {count}", "START REPLICA")
+
+    written = f"SELECT id FROM shop.t WHERE id > {next(numbers)}"
+    use_workers(4)
+    with pair.servers.connect("db2") as dump:
+        dump.run("LOCK TABLES shop.t READ LOCAL")
+        for _ in range(2):
+            assert acknowledged([pair.threads.submit(pair.write) for _ in range(10)]) == 10
+            pair.until("db2", lambda found: found.awaits_lock)
+            pair.do(FENCE, FOLLOW)
+        assert pair.write()
+    pair.catch_up()
+    assert len(pair.sql("db2", written)) == 21
+    use_workers(0 if pair.mariadb else 4)
+
+
 def test_the_lock_of_a_backup_is_seen_and_does_not_stop_acknowledgements(pair):
     with pair.servers.connect("db2") as backup:
         backup.run("FLUSH TABLES WITH READ LOCK" if pair.mariadb else "LOCK INSTANCE FOR BACKUP")

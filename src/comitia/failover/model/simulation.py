@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
@@ -92,7 +93,10 @@ class Simulation:
 
     def _random_world(self) -> World:
         count, mariadb = self.rng.choose((2, 3, 3, 3, 4)), self.rng.below(2) == 0
-        return World.replicating(count, mariadb, truncates=mariadb and self.rng.below(3) == 0)
+        world = World.replicating(count, mariadb)
+        for server in world.servers if mariadb and self.rng.below(2) else ():
+            world = world.changed(server.name, truncates=self.rng.below(3) > 0)
+        return world
 
     def note(self, text: str, kind: str = "") -> None:
         self.outcome.trace.append(f"{self.now_ms / 1000:6.2f}  {text}")
@@ -189,7 +193,7 @@ class Simulation:
             self.world = world.kill(name, unflushed=0 if server.read_only else rng.below(2))
             self.disconnect(name)
         elif fault == "power cut":
-            self.cut_power()
+            self.cut_power(returning=[each for each in self.names if rng.below(4)])
         elif fault == "start":
             self.world = world if server.up else world.start(name)
         elif fault == "partition":
@@ -255,10 +259,10 @@ class Simulation:
                 else:
                     self.policy = replace(policy, roles={name: self.rng.choose(ROLES)})
 
-    def cut_power(self) -> None:
-        """Kill all servers and the controller, and start them again."""
+    def cut_power(self, returning: Iterable[str]) -> None:
+        """Kill all servers and the controller, and start that and the `returning` servers."""
         self.world = self.world.cut_power()
-        for name in self.names:
+        for name in returning:
             self.world = self.world.start(name)
         self.lead(self.policy)
 

@@ -59,6 +59,22 @@ class Changes(Situation):
         """Return whether the old primary can tell what it has acknowledged, instead."""
         return self.primary is not None and self.intact(self.primary)
 
+    def uncompared_primary(self) -> str:
+        """Return why a restarted primary stays read-only until a replica answers.
+
+        Only a replica can show that it has an older disk, and no commit would return without one.
+        """
+        name, members = self.topology.primary, self.topology.members
+        restarted = self.primary is not None and self.primary.boot != self.topology.boot
+        if not (restarted and members) or self.policy.alone == "accept":
+            return ""
+        if any(other in members or self.may_acknowledge(other, name) for other in self.replicas):
+            return ""
+        return (
+            "no replica answers that could acknowledge its writes, or show that it has lost any; "
+            f"to reopen it nevertheless: comitia mysql promote {name}"
+        )
+
     def fence(self, change: Change) -> Plan:
         """Stop all acknowledgements, and only then record what the next primary must have."""
         topology, actions = self.topology, self._fences(change)
@@ -83,6 +99,8 @@ class Changes(Situation):
             return Plan(actions=actions)  # the members are only busy with their fences
         if self.primary is None or not self.primary_can_testify():
             return Plan(actions=actions, obstacle=missing)
+        if change.target != topology.primary and (obstacle := self.uncompared_primary()):
+            return Plan(actions=actions, obstacle=obstacle)
         if self.primary.read_only and not self.primary.waiting:
             return self._fenced(change, [self.primary.logged], topology.primary)
         return Plan(actions=(*actions, Demote(topology.primary, force=True)))

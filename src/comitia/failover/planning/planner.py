@@ -233,7 +233,7 @@ class Planner(Promotion):
             if not topology.ack_set or self._waits_for_replicas():
                 obstacle = "no replica can acknowledge them"
         else:
-            obstacle = self.failover_obstacle() or self._uncompared_primary()
+            obstacle = self.failover_obstacle() or self.uncompared_primary()
         if obstacle:
             return Plan(obstacle=f"{what}; no failover: {obstacle}")
         if left_ms:  # the cooldown limits moves, and this is none unless the server has lost writes
@@ -242,21 +242,6 @@ class Planner(Promotion):
             )
         failovers = dict(topology.failovers) | {cause: self.survey.now_ms}
         return self.begin("fence", f"failover, because {what}", failovers=tuple(failovers.items()))
-
-    def _uncompared_primary(self) -> str:
-        """Return why a restarted primary stays read-only until a replica answers.
-
-        Only a replica can show that it has an older disk, and no commit would return without one.
-        """
-        name, members = self.topology.primary, self.topology.members
-        if self.primary is None or self.policy.alone == "accept" or not members:
-            return ""
-        if any(other in members or self.may_acknowledge(other, name) for other in self.replicas):
-            return ""
-        return (
-            "no replica answers that could acknowledge its writes, or show that it has lost any; "
-            f"to reopen it nevertheless: comitia mysql promote {name}"
-        )
 
     def _waits_for_replicas(self) -> bool:
         """Return whether commits wait only because no member even tries to receive them."""
