@@ -25,6 +25,8 @@ from comitia.failover.planning.topology import CAUSES, Policy, Role, Topology
 from comitia.sim.rng import Rng
 
 TICK_MS = 250
+PROBE_MS = 2 * TICK_MS
+"""The longest time until the controller learns of a change on a server in its reach."""
 FAULT_TICKS, RECOVERY_TICKS = 100, 240
 MAX_WRITES = 40
 FAULTS = (
@@ -83,8 +85,8 @@ class Simulation:
         self.slow: set[str] = set()
         self.parts: Counter[str] = Counter()
         """How many parts each replica must receive before its next transaction is complete."""
-        self.received_ms: dict[str, int] = {}
-        """When each replica last received such a part."""
+        self.received_ms: dict[str, list[int]] = {name: [] for name in names}
+        """When each replica has received such parts."""
         self.tracker = Tracker(self.policy, 0)
         self.running: dict[str, list[Statement]] = {}
         """The remaining statements of the action on each server."""
@@ -153,9 +155,9 @@ class Simulation:
     def check_stuck(self) -> None:
         """Require that no member in the controller's reach has lately received anything."""
         for name in self.topology.members:
-            ago_ms = self.now_ms - self.received_ms.get(name, -ALARM_MS)
+            ages_ms = (self.now_ms - each for each in self.received_ms[name])
             watched = not self.world.cuts and self.world.server(name).up
-            if watched and ago_ms < self.policy.stuck_ms // 2:
+            if watched and any(PROBE_MS <= each < self.policy.stuck_ms // 2 for each in ages_ms):
                 raise Violation(f"AProgressingPrimaryStays: {name} receives its log")
 
     # -- the servers --
@@ -172,7 +174,7 @@ class Simulation:
         if bits & 12 and world.connected(server) and self.parts[name]:
             if (world := world.receive_part(name)).server(name).offset != server.offset:
                 self.parts[name] -= 1
-                self.received_ms[name] = self.now_ms
+                self.received_ms[name].append(self.now_ms)
         elif bits & 12 and world.connected(server):
             self.parts[name] = SLOW_PARTS * (name in self.slow)
             before, world = world.acknowledged, world.receive(name)
