@@ -414,6 +414,8 @@ def test_all_leases_and_sessions_survive_a_longer_command(idle, tmp_path_factory
             await asyncio.to_thread(run_scripts)
         assert stalls() == before
 
+    # A client that gives up on a statement ends its transaction, and a script may be slow.
+    monkeypatch.setattr("comitia.clients.sql.async_client.REQUEST_TIMEOUT_S", 120)
     with cluster_for("sql", idle, tmp_path_factory, monkeypatch) as cluster:
         asyncio.run(scenario())
 

@@ -459,6 +459,35 @@ def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
     answers.set()
 
 
+def test_a_command_that_holds_up_the_whole_process_is_not_blamed_on_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANG_TIMEOUT_S", 0.5)
+    syncing, may_end = threading.Event(), threading.Event()
+
+    def held_up(fd: int) -> None:
+        syncing.set()
+        may_end.wait()
+
+    async def life() -> None:
+        storage = opened(tmp_path)
+        storage.recover()
+        told: list[str | None] = []
+        storage.report_to(StorageEvents(on_writability_change=lambda: told.append(storage.stuck)))
+        monkeypatch.setattr("comitia.node.storage.wal._sync", held_up)
+        done: list[int] = []
+        storage.commit((1, Log[bytes]()), lambda: done.append(1))
+        syncing.wait()
+        threading.Event().wait(0.8)  # the command, during which the check becomes due
+        job = storage._write_job  # it ends just after that check
+        asyncio.get_running_loop().call_later(0, lambda: may_end.set() or job.wait(60))
+        await eventually(lambda: done == [1])
+        assert told == []
+        storage.close()
+
+    asyncio.run(life())
+
+
 class LaterKeeper(Keeper):
     stable: ClassVar[tuple[str, ...]] = (*Keeper.stable, "promised_ms")
     stable_optional: ClassVar[tuple[str, ...]] = ("promised_ms",)

@@ -18,6 +18,7 @@ import asyncio
 import contextlib
 import errno
 import fcntl
+import math
 import os
 import sys
 from collections import deque
@@ -73,6 +74,8 @@ SYNC_WAIT_S = 0.01
 """The longest that the event loop blocks for one sync."""
 HANG_TIMEOUT_S = 2.0
 """A disk that has made no progress for this long counts as hanging."""
+CATCH_UP_S = 0.25
+"""How much longer a write may take after the whole process has stood still."""
 BUSY_REPORT_INTERVAL_S = 0.1
 """While a write takes longer than this, the node notifies its peers at this interval."""
 RETRY_S = 0.5
@@ -305,9 +308,8 @@ class Storage:
         if not self.slow and job.wait(SYNC_WAIT_S):
             self._on_write_done(job)
             return
-        loop = asyncio.get_running_loop()
-        self._hang_timer = loop.call_later(HANG_TIMEOUT_S, self._check_progress, self.wal.steps)
-        self._busy_timer = loop.call_later(BUSY_REPORT_INTERVAL_S, self._report_busy)
+        self._expect_progress()
+        self._busy_timer = self._loop.call_later(BUSY_REPORT_INTERVAL_S, self._report_busy)
         job.then(lambda: self._call_in_loop(self._on_write_done, job))
 
     def _call_in_loop(self, call: Callable[[IOJob[Any]], None], job: IOJob[Any]) -> None:
@@ -325,17 +327,24 @@ class Storage:
                 BUSY_REPORT_INTERVAL_S, self._report_busy
             )
 
-    def _check_progress(self, steps: int) -> None:
-        """Mark the disk as stuck if the write-ahead log has made no progress since the last check.
+    def _expect_progress(self) -> None:
+        due_s = self._loop.time() + HANG_TIMEOUT_S
+        self._hang_timer = self._loop.call_later(
+            HANG_TIMEOUT_S, self._check_progress, self.wal.steps, due_s
+        )
 
-        `steps` is the value of the log's progress counter at that check.  If the counter has
-        advanced, schedule another check.
+    def _check_progress(self, steps: int, due_s: float = math.inf) -> None:
+        """Mark the disk as stuck if the log's progress counter still has the value `steps`.
+
+        If this check comes long after `due_s`, a command or a pause has held up the thread that
+        writes, too.  That thread then gets a moment to report its progress.
         """
-        if self.wal.steps == steps:
-            self._mark_stuck()
+        if self.wal.steps != steps:
+            self._expect_progress()
+        elif self._loop.time() > due_s + CATCH_UP_S:
+            self._hang_timer = self._loop.call_later(CATCH_UP_S, self._check_progress, steps)
         else:
-            loop = asyncio.get_running_loop()
-            self._hang_timer = loop.call_later(HANG_TIMEOUT_S, self._check_progress, self.wal.steps)
+            self._mark_stuck()
 
     def _mark_stuck(self) -> None:
         """Mark the disk as stuck, because the current write has taken too long.
