@@ -15,6 +15,7 @@ from stores import redis_on_disk
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA, Redis, databases
+from comitia.machines.redis import Redis as RedisInMemory  # `--store` replaces only `Redis`
 from comitia.machines.redis.field_expiry import UnexpiredFields
 from comitia.machines.redis.types import chunked_dict, score_index
 from comitia.machines.redis.types.hashes import Hash
@@ -85,7 +86,7 @@ def test_the_lists_have_every_command_on_hashes() -> None:
 def test_a_hundred_times_the_fields_cost_about_the_same(store: str, grown: str) -> None:
     sizes = {"old": 40, "later": 20, "kept": 20}
     small, large = (
-        filled(Redis(LEVEL) if store == "memory" else redis_on_disk(64 << 20), **each)
+        filled(RedisInMemory(LEVEL) if store == "memory" else redis_on_disk(64 << 20), **each)
         for each in (sizes, sizes | {grown: 4000})
     )
     for command in commands(f"{ALL_FIELDS} | {FEW_FIELDS}" if grown == "old" else FEW_FIELDS):
