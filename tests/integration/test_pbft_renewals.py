@@ -83,6 +83,13 @@ def test_three_owners_renew_their_keys_without_the_fourth_and_without_restarts(o
     assert set(verified["retired_signers"]) == set(verified["signers"]) - {"n4"}
     assert "were retired" in run("restore", backup, "--dry-run", "--keys", orgs.keys(3))
 
+    # The fourth replica knows no present key of another.
+    shutil.copy(orgs.keys(1) / "members.pem", orgs.keys(4))
+    shutil.rmtree(orgs.directory / "4/data")
+    orgs.start(4)
+    applied = orgs.status(1)["applied"]
+    wait(lambda: orgs.status(4).get("applied", 0) >= applied, "n4 to fetch the state")
+
 
 @pytest.mark.campaign
 def test_an_owner_that_was_away_for_three_renewals_is_told_how_to_return(orgs):
@@ -105,13 +112,6 @@ def test_an_owner_that_was_away_for_three_renewals_is_told_how_to_return(orgs):
     assert ": valid" in run("receipt", receipt, "--keys", orgs.keys(4))
     orgs.stop(3)  # so nothing is served without n4
     wait(lambda: is_served(lambda: ledger.transfer("c4", 1)), "the client to be served")
-
-    # The fourth replica knows no present key of another.
-    shutil.copy(orgs.keys(1) / "members.pem", orgs.keys(4))
-    shutil.rmtree(orgs.directory / "4/data")
-    orgs.start(4)
-    applied = orgs.status(1)["applied"]
-    wait(lambda: orgs.status(4).get("applied", 0) >= applied, "n4 to fetch the state")
 
 
 @pytest.mark.campaign
