@@ -43,6 +43,7 @@ CHANGED_LATER = (
     rb"^XSETID| ENTRIESREAD ",  # they check these counters against each other
     rb"^(RPUSH|SADD|ZADD) .*(  | $)",  # their SORT does not take an empty element for 0,
     rb"^SORT .* GET .* STORE ",  # which this stores for a missing key
+    rb"^H?SET (weight|hash)_.*(  | $)",  # nor such a weight, nor one that begins with a space
     rb"^LSET \S+ 9223372036854775807",  # it overflows there
     rb"^.SCAN \S* (?!0( |$))",  # they refuse an empty or negative cursor
 )
