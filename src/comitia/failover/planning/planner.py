@@ -179,10 +179,10 @@ class Planner(Promotion):
             fenced = change.stage == "drain"
             holds = any(self._holds(self.seen[name]) for name in self.candidates(change.target))
             undecidable = not change.lose_writes and (
-                not holds if fenced else self.missing_witness()
+                not holds if fenced else bool(self.missing_witness())
             )
         else:
-            undecidable = self.cause() and self.missing_witness()
+            undecidable = bool(self.cause() and self.missing_witness())
         able = [n for n, s in self.seen.items() if not (s.unlogged or s.damaged or s.filtered)]
         if not (undecidable and able) or any(map(self.busy, self.policy.servers)):
             return ""
