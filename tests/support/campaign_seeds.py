@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 
+SCALE = int(os.environ.get("SCALE", 1))
+
 
 def campaign_seeds(count: int) -> range:
     """Return `count` seeds, times the variable SCALE, beginning at the variable SEED."""
     first = int(os.environ.get("SEED", 0))
-    return range(first, first + count * int(os.environ.get("SCALE", 1)))
+    return range(first, first + count * SCALE)

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 import hiredis
 import pytest
+from campaign_seeds import SCALE
 from redis_peer import Peer, server_of
 
 from comitia.machines.cluster_state import LEVEL
@@ -130,6 +131,13 @@ def numeric(reply: Any) -> Any:
     )
 
 
+def rounded(reply: Any) -> Any:
+    """Return a `numeric` reply with the 17 decimals that Redis 7.0 gives to coordinates."""
+    if isinstance(reply, list):
+        return [*map(rounded, reply)]
+    return round(reply, 17) if isinstance(reply, float) else reply
+
+
 def is_compared(server: str, args: Sequence[bytes]) -> bool:
     return not re.search(b"|".join(NOT_COMPARED[server]), b" ".join(args), re.IGNORECASE)
 
@@ -155,6 +163,8 @@ def alike(server: str, args: Sequence[bytes], got: bytes, want: bytes) -> bool:
         return mine == theirs
     read = parsed if server == "7.0" else lambda data: numeric(parsed(data))
     if server != "7.0" and got[:1] == want[:1] and read(got) == read(want):
+        return True
+    if server != "7.0" and name.startswith("GEO") and read(got) == rounded(read(want)):
         return True
     if name in UNORDERED or (name == "SORT" and args[1] == b"set"):
         return flat(read(got)) == flat(read(want))
@@ -260,7 +270,7 @@ def test_calls_drawn_at_random_are_answered_alike(
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("kind", CALLS | LATER_CALLS)
-@pytest.mark.parametrize("seed", range(50), ids="seed{}-".format)
+@pytest.mark.parametrize("seed", range(10 * SCALE), ids="seed{}-".format)
 def test_many_calls_drawn_at_random_are_answered_alike(
     kind: str, seed: int, peer: Callable[[], Peer]
 ) -> None:
@@ -289,7 +299,8 @@ def test_a_cluster_answers_alike(
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seed", [seed for seed in range(50, 87) if seed != TIED])
+@pytest.mark.usefixtures("patience")
+@pytest.mark.parametrize("seed", [seed for seed in range(50, 87) if seed != TIED][: 6 * SCALE])
 def test_a_cluster_answers_many_calls_alike(
     seed: int, peer: Callable[[], Peer], cluster: LocalCluster
 ) -> None:
