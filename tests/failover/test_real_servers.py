@@ -606,13 +606,22 @@ def test_a_primary_that_returns_first_with_an_older_disk_is_not_reopened(templat
         assert has(db, replaced(db, primary), number)
 
 
+def is_marked_as_migrated(db, name):
+    """Give `name` a foreign domain that is behind its own; False if a write has come between."""
+    try:
+        db.sql(name, "SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_binlog_pos, ',7-99-1')")
+    except ServerError as error:
+        if "more recent GTID" not in str(error):
+            raise
+        return False
+    return True
+
+
 def test_the_remedy_for_a_migrated_primary_makes_the_failover_work(template, tmp_path, kind):
     with deployed(kind, tmp_path, template) as db:
         primary = db.healthy()[0]
         if kind == "mariadb":  # on MySQL, a replica that lacks such transactions cannot connect
-            position = db.sql(primary, "SELECT @@gtid_binlog_pos AS at")[0]["at"]
-            # The primary's own domain is further than that of the migration.
-            db.sql(primary, f"SET GLOBAL gtid_slave_pos = '{position},7-99-1'")
+            wait(lambda: is_marked_as_migrated(db, primary), "a moment without a test write")
             report = db.until(lambda r: "migration" in r.alarms.get("NO_FAILOVER", ""), "the alarm")
             remedy = report.rehearsal.obstacles[-1].partition(f"run on {primary}: ")[2]
             db.sql(primary, *remedy.split(";")[:-1])
