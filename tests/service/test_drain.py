@@ -8,14 +8,18 @@ import http.client
 import json
 import socket
 import sqlite3
+from random import Random
 
 import pytest
 import redis
 from etcd_cluster import PATIENCE_S, Failed, Stage, until
 from kazoo.client import KazooClient
+from sql_cluster import sql_cluster
 
 from comitia import sqlite
+from comitia.clients.sql.async_client import AsyncSqlClient
 from comitia.service import listener
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 from comitia.wire import hrana
 
@@ -319,3 +323,18 @@ def test_a_member_that_becomes_the_leader_during_its_drain_hands_over(tmp_path):
 
         trio.run(stop())
         assert leaders != [id]
+
+
+def test_a_client_that_has_just_left_does_not_fail_the_stop(tmp_path):
+    async def scenario():
+        async with sql_cluster(tmp_path, 1) as cluster:
+            client = AsyncSqlClient(lambda: [Address.parse(cluster.sql[1])], Random(0))
+            await client.execute("SELECT 1")
+            (connection,) = cluster.running[1].server.listeners["sql"].connections.values()
+            connection._transport.pause_reading()  # so the member does not see the client leave
+            client.disconnect()
+            await asyncio.sleep(0)
+            await cluster.stop(1)
+            assert connection._transport is None
+
+    asyncio.run(scenario())

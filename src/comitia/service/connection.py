@@ -454,7 +454,11 @@ class ClientConnection(asyncio.Protocol):
         self._set_reading(paused=False)
         if self._transport.can_write_eof():  # otherwise, with TLS, the client waits a moment
             self._output_ended = True
-            self._transport.write_eof()
+            try:
+                self._transport.write_eof()
+            except OSError:  # the client has left, and has answered the last write with a reset
+                self.abort()
+                return
         self._linger(time.monotonic() + MAX_LINGER_S)
 
     def _linger(self, deadline_s: float) -> None:
