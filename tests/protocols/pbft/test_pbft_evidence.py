@@ -12,7 +12,15 @@ from test_pbft_rules import batch, pre_prepare, prepared, replica, view_change, 
 
 from comitia.kernel import Compact, Evidence, Reconfigure, replace
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, Symbolic, make
-from comitia.protocols.pbft.messages import Commit, Dispute, Exhibit, Prepare, Proposal, ReadOnly
+from comitia.protocols.pbft.messages import (
+    Commit,
+    Dispute,
+    Exhibit,
+    FetchState,
+    Prepare,
+    Proposal,
+    ReadOnly,
+)
 from comitia.protocols.pbft.state import AUDIT_MARKER
 from comitia.protocols.pbft.verifier import Verifier
 from comitia.sim.mutants import edited
@@ -180,6 +188,19 @@ def test_a_snapshot_that_only_a_stopped_replica_could_sign_delays_no_audit():
     world.propose(3, "y")
     world.wait(2500)
     assert all(world.nodes[id].snapshot > 1 for id in (1, 2, 3))
+
+
+@pytest.mark.slow
+def test_replicas_that_fetch_the_state_do_not_stop_a_cluster_that_needs_their_commits():
+    world = World(authenticator="macs", view_change_timeout_ms=10_000)
+    for id in (3, 4):
+        world.ask(id, FetchState())
+    world.propose(1, "x")
+    world.wait(200)  # n3 and n4 order their markers after "x", which they do not execute
+    world.propose(1, "y")
+    assert world.values(1) == ["x"]
+    world.elapse(lambda: world.values(1) == world.values(2) == ["x", "y"], 3000)
+    assert [node.view for node in world.nodes.values()] == [0] * 4
 
 
 # Equivocation.

@@ -40,8 +40,10 @@ class Audits(Section):
 
     def on_audit_tick(self, out: Out) -> None:
         repair_deadline = self.repair_tick + PATIENCE_TICKS + REST_FACTOR * self.snapshot_ticks
-        if self.awaits_repair and self.ticks > repair_deadline:
-            # The others certify nothing, so more than f may be faulty: do not stop the cluster.
+        if self.awaits_repair and (
+            self.ticks > repair_deadline  # the others certify nothing: more than f may be faulty
+            or (self.ticks % RETRY_TICKS == 0 and self.holds_back_needed_commit())
+        ):
             self.awaits_repair = False
             self.execute_committed(out)
         if self.ticks % RETRY_TICKS == 0:
@@ -51,6 +53,20 @@ class Audits(Section):
         if self.is_audit_due() and self.can_certify and self.may_probe():
             self.audit_tick = self.ticks
             self.submit_operation(AUDIT_MARKER)
+
+    def holds_back_needed_commit(self) -> bool:
+        """Does a prepared batch lack a quorum of COMMITs, while this replica may not send its own?
+
+        With MACs, the COMMIT for a marker or a change of members waits until all earlier batches
+        are executed.  A repair would then stop the cluster, and so never get its snapshot.
+        """
+        return any(
+            sequence > self.executed.sequence + 1
+            and sequence not in self.committed
+            and proof.pre_prepare.view == self.view
+            and self.needs_signed_commits(proof.batch)
+            for sequence, proof in self.prepared.items()
+        )
 
     @property
     def can_certify(self) -> bool:
