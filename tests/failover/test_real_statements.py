@@ -519,23 +519,6 @@ def test_a_failed_binary_log_is_seen_on_mariadb_and_ends_mysql(pair):
     pair.crash("db1")
 
 
-def test_no_replica_can_fetch_what_is_purged(pair):
-    """This leaves the replica behind for good, so it comes last."""
-    pair.do(FENCE, Evict("db1", "db2"))
-    pair.until("db1", lambda found: not found.acknowledgers)
-    pair.do(Arm("db1", strict=False))
-    assert pair.write() and pair.see("db2").executed.covers(pair.see("db1").purged)
-
-    def purged():
-        newest = pair.sql("db1", "FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1]["Log_name"]
-        pair.sql("db1", f"PURGE BINARY LOGS TO '{newest}'")
-        return not pair.see("db2").executed.covers(pair.see("db1").purged)
-
-    wait(purged, "the purge")
-    pair.do(Admit("db1", "db2"), FOLLOW)
-    assert "1236" in pair.until("db2", lambda found: found.error).error
-
-
 @pytest.mark.campaign
 @pytest.mark.parametrize("kind", ["mysql"], indirect=True, scope="session")
 @pytest.mark.parametrize(
@@ -558,3 +541,20 @@ def test_no_clone_begins_that_might_empty_a_table(pair, change, undo, reason):
         pair.sql("db1", undo.format(user))
     with Connection(pair.servers.addresses["db1"], pair.servers.login, PATIENCE_S) as donor:
         assert clone_obstacle(donor) == ""
+
+
+def test_no_replica_can_fetch_what_is_purged(pair):
+    """This leaves the replica behind for good, so it comes last."""
+    pair.do(FENCE, Evict("db1", "db2"))
+    pair.until("db1", lambda found: not found.acknowledgers)
+    pair.do(Arm("db1", strict=False))
+    assert pair.write() and pair.see("db2").executed.covers(pair.see("db1").purged)
+
+    def purged():
+        newest = pair.sql("db1", "FLUSH BINARY LOGS", "SHOW BINARY LOGS")[-1]["Log_name"]
+        pair.sql("db1", f"PURGE BINARY LOGS TO '{newest}'")
+        return not pair.see("db2").executed.covers(pair.see("db1").purged)
+
+    wait(purged, "the purge")
+    pair.do(Admit("db1", "db2"), FOLLOW)
+    assert "1236" in pair.until("db2", lambda found: found.error).error
