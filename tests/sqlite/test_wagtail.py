@@ -140,12 +140,11 @@ def faults(members: SqlMembers, site: Site) -> Iterator[str]:
     members.kill(leader := members.leader())
     yield "the death of the leader"
     members.serve(leader)
-    process = members.processes[leader := members.leader()]
+    process = members.processes[members.leader()]
     for engine in children(process.pid):
         os.kill(engine, signal.SIGKILL)
-    process.wait(60)
     yield "the death of the leader's engine"
-    members.serve(leader)
+    assert process.poll() is None, "a member starts a new engine, and does not end"
     engines = [child for each in members.processes.values() for child in children(each.pid)]
     for id in (*engines, *(each.pid for each in members.processes.values())):
         os.kill(id, signal.SIGKILL)
