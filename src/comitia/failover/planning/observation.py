@@ -75,7 +75,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     filtered: bool = False
     """Whether replication filters leave out writes that its position includes."""
     blocked: str = ""
-    """What would make its promotion fail although its applier works: the lock of a backup."""
+    """The lock of a backup, which would make its promotion fail although its applier works."""
     unlogged: bool = False
     """Whether its binary log has failed, so that it commits without a GTID and without waiting."""
 

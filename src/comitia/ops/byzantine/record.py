@@ -52,7 +52,7 @@ class _Answer(msgspec.Struct):
 
 
 class Plan(NamedTuple):
-    """What an owner is about to approve."""
+    """The change that an owner sees before it approves."""
 
     change: Change
     record: ClusterRecord
