@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import enum
+import operator
 from collections.abc import Mapping
 from functools import cache
+from ipaddress import IPv6Address
 from typing import Any
 
 import msgspec
@@ -48,8 +50,10 @@ def reduce(value: Any, classes: Classes) -> Reduction:
         way, function = NEW, kind  # __init__ may expect other arguments than it passed on
     elif name == "rebuild" and isinstance(value, msgspec.Struct):
         way, (function, arguments) = NAMED, arguments
-    elif function is getattr and isinstance(value, enum.Enum):  # Python before 3.11.4
+    elif isinstance(value, enum.Enum) and function in (getattr, operator.or_):  # before 3.11.4
         function, arguments = kind, (value.value,)
+    elif isinstance(value, IPv6Address) and value.scope_id and arguments == (int(value),):
+        arguments = (str(value),)  # early releases of Python 3.11 drop the scope
     elif name == "_unpickle" and kind.__module__ == "zoneinfo":
         function, arguments = kind, arguments[:1]
     if not isinstance(function, type) or (way != NEW and not classes.may_call(function)):
