@@ -15,6 +15,12 @@ from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 pytestmark = pytest.mark.slow
 
 
+async def write_and_leave(cluster, *ids: int) -> None:
+    client = redis_at(cluster, *ids)
+    await retried(partial(client.write, b"served", b"1"))
+    client.disconnect()
+
+
 @pytest.mark.variants_in_ci("raft", "zab")
 @every_log
 def test_leaders_that_are_killed_again_and_again_lose_no_acknowledged_write(
@@ -24,7 +30,7 @@ def test_leaders_that_are_killed_again_and_again_lose_no_acknowledged_write(
         for round in range(6):
             leader, *others = await roles(cluster)
             (cluster.kill if round % 2 else cluster.lose_power)(leader)
-            await retried(partial(redis_at(cluster, *others).write, b"served", b"1"))
+            await write_and_leave(cluster, *others)
             cluster.start(leader)
 
     simulated(scenario, protocol=protocol, service="redis", seeds=1)
@@ -61,7 +67,7 @@ def test_two_members_in_touch_serve_linearizably_whatever_links_are_cut(
             outward, inward = [(leader, a), (leader, b)], [(a, leader), (b, leader)]
             with cluster.cut(*(outward + inward, outward, inward, [outward[0], inward[0]])[cut]):
                 await asyncio.sleep(2)
-                await retried(partial(redis_at(cluster, b).write, b"served", b"1"))
+                await write_and_leave(cluster, b)
 
     simulated(scenario, protocol=protocol, service="redis", seeds=1)
 
