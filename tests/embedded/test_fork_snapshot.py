@@ -39,6 +39,11 @@ def test_a_snapshot_shows_the_moment_when_it_was_begun(monkeypatch):
     assert restored.digest() == before != machine.digest()
 
 
+def test_a_python_that_cannot_enlarge_a_pipe_forks_too(monkeypatch):
+    monkeypatch.delattr("fcntl.F_SETPIPE_SZ", raising=False)
+    assert b"".join(wait(run_in_fork(lambda: bytes(200_000)))) == bytes(200_000)
+
+
 def fail():
     raise ValueError("no chair")
 

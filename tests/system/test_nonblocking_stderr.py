@@ -19,12 +19,13 @@ from comitia.ops.local_cluster import Ports
 from comitia.system.nonblocking_stderr import WAITING_BYTES, NonBlockingStream
 
 PIPE_BYTES = 4096
+F_SETPIPE_SZ = 1031  # of Linux; some builds of Python lack the name
 
 
 @pytest.fixture
 def pipe() -> Iterator[tuple[int, int]]:
     reader, writer = os.pipe()
-    fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    fcntl.fcntl(writer, F_SETPIPE_SZ, PIPE_BYTES)
     yield reader, writer
     for end in (reader, writer):
         try:

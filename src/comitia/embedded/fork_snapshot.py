@@ -26,7 +26,7 @@ def run_in_fork(work: Callable[[], bytes]) -> Iterator[bytes]:
     function and the iterator may raise OSError.
     """
     child, fd = forked(lambda child_fd: _send_result(child_fd, work))
-    if sys.platform == "linux":
+    if hasattr(fcntl, "F_SETPIPE_SZ"):  # some builds of Python lack it on Linux too
         with suppress(OSError):  # a small pipe is slower
             fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
     os.set_blocking(fd, False)

@@ -90,7 +90,7 @@ class FaultInjector:
             left_out |= {"partition", "new-ports"}
         if faketime() is None:
             left_out.add("wrong-clock")
-        if sys.platform != "linux":
+        if not hasattr(resource, "prlimit"):
             left_out.add("full-disk")
         if self.gate is None:
             left_out.add("restore")

@@ -271,8 +271,8 @@ class Faults:
 
     def _full_disk(self, victim: str) -> None:
         """No file of the server can grow or be written to; it is restarted afterwards."""
-        if sys.platform != "linux":
-            raise OSError("the fault full-disk needs Linux; leave it out of --faults")
+        if sys.platform != "linux" or not hasattr(resource, "prlimit"):
+            raise OSError("the fault full-disk needs Linux's prlimit; leave it out of --faults")
         process = self._servers.processes[victim]
         resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (1, 1))
         resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
