@@ -194,6 +194,13 @@ def test_random_cuts_and_distance_stop_no_log(protocol):
         assert simulate(load(protocol), seed, settings).failure is None
 
 
+def test_a_leader_with_a_backlog_gets_time_to_decide_it_before_a_transfer_must_succeed():
+    options = {"window": 1}  # one slot in each round trip
+    settings = Settings(faults=("distance",), nodes=3, clients=8, steps=50, options=options)
+    for seed in range(5):
+        assert simulate(load("multipaxos"), seed, settings).failure is None
+
+
 def test_the_simulator_notices_a_transfer_that_merely_fails():
     mutant = edited(
         "heartbeats end the target's phase 1", MultiPaxos.follow, "self.given_up:", "None:"

@@ -110,9 +110,9 @@ class LastingLinks:
         """
         sim = self.sim
         assert before.leader is not None
-        for pause_timeouts in (0, STAY_TIMEOUTS):
-            sim.writes_resumed = False
-            self.run_for(pause_timeouts * self.timeout_us)
+        for clients_pause in (False, True):
+            if clients_pause:
+                self.pause_clients()
             sim.last_token += 1
             sim.operator_request(sim.hosts[before.leader], Transfer(-sim.last_token, target))
             sim.resume_writes(THINK_TIME)
@@ -125,6 +125,17 @@ class LastingLinks:
                 f"{where}, n{before.leader} was to hand over to n{target}; n{after.leader} leads",
             )
         return after
+
+    def pause_clients(self) -> None:
+        """Let the clients finish, the leader decide their retries, and the others catch up."""
+        sim = self.sim
+        sim.writes_resumed = False
+        for _ in range(SETTLE_TIMEOUTS):
+            self.run_for(self.timeout_us)
+            view = self.leader_view()
+            if view and view.committed >= view.last and all(c.op is None for c in sim.clients):
+                break
+        self.run_for(STAY_TIMEOUTS * self.timeout_us)
 
     def await_lasting_leader(self, circumstances: str) -> View:
         """Run until one leader has stayed and decided new values, and return its view."""
