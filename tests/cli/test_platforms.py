@@ -11,13 +11,15 @@ from comitia.cli.commands.test import torture
 from comitia.torture import faults
 
 
-@pytest.mark.parametrize("platform", ["linux", "darwin"])
-def test_torture_fills_disks_only_on_linux(platform: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (faults, torture):
-        monkeypatch.setattr(module, "sys", SimpleNamespace(platform=platform))
+@pytest.mark.parametrize("has_prlimit", [True, False])
+def test_torture_fills_disks_only_with_linuxs_prlimit(
+    has_prlimit: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resource = SimpleNamespace(prlimit=None) if has_prlimit else SimpleNamespace()
+    monkeypatch.setattr(faults, "resource", resource)
     cluster = SimpleNamespace(settings={"protocol": "raft"}, relayed=True)
     possible = faults.FaultInjector.possible.fget(SimpleNamespace(cluster=cluster, gate=None))
-    assert ("full-disk" in possible) == (platform == "linux")
-    if platform != "linux":
+    assert ("full-disk" in possible) == has_prlimit
+    if not has_prlimit:
         with pytest.raises(click.UsageError, match="needs Linux"):
             torture.check_faults(("full-disk",), "redis")

@@ -38,6 +38,11 @@ class RecoveryTimeout(Exception):
     """The cluster did not recover in time.  The message names the fault or the failed step."""
 
 
+def can_fill_disks() -> bool:
+    """Return whether this build of Python can limit the files of another process."""
+    return hasattr(resource, "prlimit")
+
+
 def faketime() -> str | None:
     """Return the path of libfaketime (Debian's package faketime), or None if it is missing."""
     found = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
@@ -90,7 +95,7 @@ class FaultInjector:
             left_out |= {"partition", "new-ports"}
         if faketime() is None:
             left_out.add("wrong-clock")
-        if not hasattr(resource, "prlimit"):
+        if not can_fill_disks():
             left_out.add("full-disk")
         if self.gate is None:
             left_out.add("restore")

@@ -183,12 +183,12 @@ def command(
 
 def check_faults(names: Sequence[str], service: str) -> None:
     """Raise UsageError for a fault that is impossible in this setup."""
-    from comitia.torture.faults import faketime
+    from comitia.torture.faults import can_fill_disks, faketime
 
     if "wrong-clock" in names and faketime() is None:
         raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
-    if "full-disk" in names and sys.platform != "linux":
-        raise click.UsageError("full-disk needs Linux, which can limit another process's files")
+    if "full-disk" in names and not can_fill_disks():
+        raise click.UsageError("full-disk needs Linux, and a Python that has resource.prlimit")
     if "restore" in names and not WORKLOADS[service].survives_restore:
         able = [f"--service {name}" for name, spec in WORKLOADS.items() if spec.survives_restore]
         raise click.UsageError(f"restore needs {' or '.join(able)}")
