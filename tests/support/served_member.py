@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -35,7 +36,8 @@ class Stage:
                 self.loop.call_soon(host.turn)
 
         host.wake = wake  # type: ignore[method-assign]
-        host.now_ms = lambda: int(self.loop.time() * 1000)  # type: ignore[method-assign]
+        booted_s = time.time() - self.loop.time()  # tests count back further than the uptime
+        host.now_ms = lambda: int((booted_s + self.loop.time()) * 1000)  # type: ignore[method-assign]
         self._thread = threading.Thread(target=self.loop.run_forever)
         self._thread.start()
 
