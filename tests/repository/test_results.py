@@ -45,6 +45,7 @@ def test_a_second_run_repeats_only_what_has_not_passed(pytester, monkeypatch, py
     [
         (["passed a.py::x", "passed a.py::y"], 0, "tests: 2 passed, 0 failed, 0 skipped"),
         (["failed a.py::x", "passed a.py::y", "passed a.py::x"], 0, "2 passed, 0 failed"),
+        (["failed a.py::x", "passed a.py::y", "passed a.py::x"], 0, "only in attempt 2: a.py::x"),
         (["passed a.py::x", "skipped a.py::y peer"], 0, "skipped 1: peer"),
         (["skipped a.py peer", "passed a.py::x", "passed a.py::y"], 0, "0 skipped"),
         (["passed a.py::x", "failed a.py::y", "skipped a.py::y peer"], FAILED, "FAILED a.py::y"),

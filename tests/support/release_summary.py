@@ -11,7 +11,7 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-from results import Result, latest
+from results import Result, latest, recorded
 
 OUTCOMES = ("passed", "failed", "skipped")
 FAILED, INCOMPLETE = 1, 3
@@ -37,9 +37,13 @@ def summarize(folder: Path) -> int:
         skips = Counter(result.reason for result in results if result.outcome == "skipped")
         for reason, times in skips.most_common():
             print(f"  skipped {times}: {reason}")
+        attempts = recorded(folder / f"{name}.tsv")
+        failures = Counter(each.test for each in attempts if each.outcome == "failed")
         for result in results:
             if result.outcome == "failed":
                 print(f"  FAILED {result.test}")
+            elif result.test in failures:
+                print(f"  passed only in attempt {failures[result.test] + 1}: {result.test}")
 
     ended = {result.test for name in ("tests", "commands") for result in tables.get(name, ())}
     expected = (folder / "expected").read_text("utf-8").splitlines()

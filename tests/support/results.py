@@ -27,11 +27,16 @@ class Result(NamedTuple):
     """Why the test was skipped."""
 
 
+def recorded(file: Path) -> list[Result]:
+    """Return all results, the oldest first."""
+    lines = file.read_text("utf-8").splitlines() if file.exists() else ()
+    return [Result(*line.split("\t")) for line in lines]
+
+
 def latest(file: Path) -> dict[str, Result]:
     """Return the last result of each test; a skip does not replace a run."""
     results: dict[str, Result] = {}
-    for line in file.read_text("utf-8").splitlines() if file.exists() else ():
-        result = Result(*line.split("\t"))
+    for result in recorded(file):
         earlier = results.get(result.test, result)
         if result.outcome != "skipped" or earlier.outcome == "skipped":
             results[result.test] = result
