@@ -19,7 +19,7 @@ import manual
 import pytest
 from life_machines import Machine, Site
 from life_operator import Operator
-from releases import NEWEST, RELEASES, ROOT, source_of
+from releases import BEFORE_THIS_LEVEL, RELEASES, ROOT, source_of
 from timeouts import steady_variables, wait
 
 from comitia.clients.admin import credentials
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.campaign, pytest.mark.timeout(7200)]
 
 SEED = int(os.environ.get("SEED", 0))
 PROTOCOLS = ("raft", "multipaxos", "zab", "viewstamped")
-CURRENT, LEVEL_OF_RELEASE = ROOT / "src", RELEASES[NEWEST].feature_level
+CURRENT, LEVEL_OF_RELEASE = ROOT / "src", RELEASES[BEFORE_THIS_LEVEL].feature_level
 MACHINES, REDIS_PORT = 8, 7001
 
 
@@ -210,7 +210,7 @@ class Life:
         del self.operator.variables["COMITIA_FEATURE_LEVEL"]
         self._restart_one_by_one()
         assert {node["version"] for node in self.operator.status()["nodes"]} == {
-            RELEASES[NEWEST].version
+            RELEASES[BEFORE_THIS_LEVEL].version
         }
 
     def end_upgrade(self) -> None:
@@ -273,7 +273,7 @@ def test_a_cluster_stays_healthy_and_loses_nothing_through_thirty_procedures(tmp
     with contextlib.ExitStack() as cleanup:
         site = Site(MACHINES, tmp_path, cleanup)
         variables = steady_variables(protocol) | {"COMITIA_PROTOCOL": protocol}
-        operator = Operator(site, SEED, source_of(NEWEST, tmp_path), variables)
+        operator = Operator(site, SEED, source_of(BEFORE_THIS_LEVEL, tmp_path), variables)
         operator.found()
         with site.network.visit(operator.desk.number):
             asyncio.run(live(Life(operator), plan))

@@ -14,7 +14,7 @@ from couch_cluster import Client
 from couch_views import define, pairs
 from held_clusters import PATIENCE_S, Versions
 from kazoo.client import KazooClient
-from releases import NEWEST
+from releases import BEFORE_THIS_LEVEL
 from test_upgrade_of_services import etcd
 from timeouts import wait
 
@@ -31,7 +31,7 @@ from comitia.system.ports import free_block
 pytestmark = [pytest.mark.usefixtures("patience"), pytest.mark.timeout(900)]
 
 SERVICES = ("etcd", "zookeeper", "sql", "couchdb")
-BOTH_RELEASES = pytest.mark.parametrize("release", [NEWEST, "16cc166"])
+BOTH_RELEASES = pytest.mark.parametrize("release", [BEFORE_THIS_LEVEL, "16cc166"])
 
 
 class AllServices:
@@ -125,14 +125,14 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path):
 @pytest.mark.parametrize(
     ("release", "protocol", "store", "founders"),
     [
-        (NEWEST, "raft", "memory", "previous"),
+        (BEFORE_THIS_LEVEL, "raft", "memory", "previous"),
         *(
             pytest.param(*each, marks=pytest.mark.campaign)
             for each in [
-                (NEWEST, "raft", "disk", "held"),
-                (NEWEST, "multipaxos", "memory", "held"),
-                (NEWEST, "viewstamped", "disk", "previous"),
-                (NEWEST, "zab", "memory", "previous"),
+                (BEFORE_THIS_LEVEL, "raft", "disk", "held"),
+                (BEFORE_THIS_LEVEL, "multipaxos", "memory", "held"),
+                (BEFORE_THIS_LEVEL, "viewstamped", "disk", "previous"),
+                (BEFORE_THIS_LEVEL, "zab", "memory", "previous"),
                 ("16cc166", "raft", "disk", "previous"),
                 ("16cc166", "raft", "memory", "held"),
                 ("16cc166", "multipaxos", "memory", "previous"),
@@ -199,7 +199,7 @@ def test_one_member_holds_the_level_until_it_restarts_without_the_setting(
 def test_members_of_the_release_stop_one_that_asks_for_a_lower_level(
     protocol: str, cluster: LocalCluster, tmp_path: Path
 ) -> None:
-    versions = Versions(cluster, NEWEST, tmp_path)
+    versions = Versions(cluster, BEFORE_THIS_LEVEL, tmp_path)
     versions.start_all("previous")
     client = redis.Redis(port=cluster.ports[3].redis, socket_timeout=PATIENCE_S)
     client.execute_command("DELEX", "key")

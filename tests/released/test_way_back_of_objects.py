@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from held_clusters import PATIENCE_S, Versions
-from releases import NEWEST, RELEASES, source_of
+from releases import BEFORE_THIS_LEVEL, RELEASES, source_of
 from timeouts import wait
 
 from comitia.ops.temporary_cluster import temporary_cluster
@@ -17,7 +17,7 @@ from comitia.system.ports import free_ports
 
 pytestmark = [pytest.mark.campaign, pytest.mark.usefixtures("patience"), pytest.mark.timeout(900)]
 
-HELD = RELEASES[NEWEST].feature_level
+HELD = RELEASES[BEFORE_THIS_LEVEL].feature_level
 SHOP = """
 import enum
 from dataclasses import dataclass, field
@@ -91,7 +91,7 @@ class Programs:
     def __init__(self, folder: Path) -> None:
         self.folder, self.numbers = folder, []
         self.running: dict[int, subprocess.Popen[str]] = {}
-        self._previous = source_of(NEWEST, folder / "old")
+        self._previous = source_of(BEFORE_THIS_LEVEL, folder / "old")
         (folder / "shop.py").write_text(SHOP)
 
     def start(self, id: int, way: str, place: Path | None = None, **variables: str) -> None:
@@ -175,7 +175,7 @@ def test_an_object_on_pbft_goes_back_and_nobody_is_accused(
     options = "audit_ms=3000,view_change_timeout_ms=5000"
     settings = {"options": options, "object": f"{tmp_path / 'shop.py'}:Shop"}
     cluster = temporary_cluster(tmp_path / "data", "pbft", settings)
-    versions = Versions(cluster, NEWEST, tmp_path)
+    versions = Versions(cluster, BEFORE_THIS_LEVEL, tmp_path)
 
     def write_until_all_agree() -> None:
         """A stable checkpoint at every replica shows that they have equal states."""

@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 import pytest
 
+from comitia.machines.cluster_state import LEVEL
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -28,6 +30,8 @@ RELEASES = {
 }
 """By commit, oldest first."""
 NEWEST = list(RELEASES)[-1]
+BEFORE_THIS_LEVEL = [commit for commit, each in RELEASES.items() if each.feature_level < LEVEL][-1]
+"""The newest release for which a cluster must hold its level, to keep a way back."""
 
 
 def releases_since(first: str) -> list[str]:
