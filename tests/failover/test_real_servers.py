@@ -68,7 +68,8 @@ def write(db):
 
 
 def has(db, name, number):
-    return bool(db.sql(name, f"SELECT 1 FROM shop.t WHERE id = {number}"))
+    table = db.sql(name, "SHOW TABLES FROM shop LIKE 't'")  # a rebuilt server begins without it
+    return bool(table and db.sql(name, f"SELECT 1 FROM shop.t WHERE id = {number}"))
 
 
 def sessions_of_controllers(admin):
@@ -130,6 +131,8 @@ def test_an_unacknowledged_write_does_not_come_back_with_the_old_primary(db):
     db.client.request("resume")
     replaced(db, primary)
     db.healthy()
+    later = write(db)
+    wait(lambda: all(has(db, name, later) for name in NAMES), "all servers to catch up")
     assert not any(has(db, name, number) for name in NAMES)
 
 
