@@ -46,7 +46,9 @@ class Defined:
     item: str
 
 noon = datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC)
-items = ["a", "b", uuid.UUID(int=2**100), noon, noon, decimal.Decimal(1), Status.HELD, Status(3)]
+items = ["a", "b", uuid.UUID(int=2**100), noon, noon, decimal.Decimal(1), Status.HELD]
+if Status(3).__reduce_ex__(4)[0] is Status:  # under early Pythons, the releases cannot write it
+    items.append(Status(3))
 value = [kind(item=item) for kind in (Derived, Row, Packed, Slotted, Defined) for item in "ab"]
 value += [Model(item=item) for item in items]
 value += [Model(item=value[-1]), value[-2], items]
