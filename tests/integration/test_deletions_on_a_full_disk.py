@@ -55,7 +55,7 @@ DELETIONS = {
     "etcd": ("delete", KEY),
     "zookeeper": ("delete", b"/" + KEY),
     "sql": ("execute", "DROP DATABASE main"),
-    "couchdb": ("request", "DELETE", "/bank"),
+    "couchdb": ("drop",),
 }
 
 

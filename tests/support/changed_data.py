@@ -69,6 +69,8 @@ class Sql(AsyncSqlClient):
 
 
 class CouchDb(CouchClient):
+    _may_have_dropped = False
+
     async def put(self, key, value):
         await self.request("PUT", "/bank", expected=(201, 412))
         padding = "." * 6000 * (key == KEY)  # a page of its own, which no later write heals
@@ -77,6 +79,15 @@ class CouchDb(CouchClient):
 
     async def get(self, key):
         return (await self.request("GET", f"/bank/{key.decode()}"))[1]["v"].encode()
+
+    async def drop(self):
+        """The database may be gone only if an earlier attempt had an unknown outcome."""
+        expected = (200, 404) if self._may_have_dropped else (200,)
+        try:
+            await self.request("DELETE", "/bank", expected=expected)
+        except IndeterminateOutcome:
+            self._may_have_dropped = True
+            raise
 
 
 def change_redis(machine, value=WRONG):
