@@ -27,6 +27,7 @@ RELEASES = {
     "8236f36": Release("0.3.0.dev0", 3),
     "16cc166": Release("0.3.0.dev0", 4),
     "39321dc": Release("0.3.0.dev0", 5),
+    "8a83e0d": Release("1.0.0", 6),
 }
 """By commit, oldest first."""
 NEWEST = list(RELEASES)[-1]
