@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 _COMMENT = r"--[^\n]*+|/\*.*?(?:\*/|\Z)"
 _QUOTED = r"""(?:'[^']*+'?)++|(?:"[^"]*+"?)++|(?:`[^`]*+`?)++|\[[^\]]*+\]?"""
-_BLANK = rf"(?:[ \t\n\r\f\ufeff]++|{_COMMENT})"
+_BLANK = rf"(?>[ \t\n\r\f\ufeff]++|{_COMMENT})"
 _FLAGS = re.DOTALL | re.IGNORECASE
 
 _GAP = re.compile(rf"(?:;|{_BLANK})*+", _FLAGS)

@@ -16,7 +16,7 @@ from comitia.machines.reply import Failure
 NOT_A_FLOAT = Failure("ERR value is not a valid float")
 NOT_FINITE = Failure("ERR increment would produce NaN or Infinity")
 
-_FLOAT = re.compile(rb"[+-]?(\d+\.?\d*|\.\d+)([eE]([+-]?\d{1,5}))?")
+_FLOAT = re.compile(rb"[+-]?(\d++\.?\d*|\.\d+)([eE]([+-]?\d{1,5}))?")
 _INFINITE = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
 _DIGITS = 4000  # the format reaches 4932, but Python converts at most 4300 digits into a number
 
