@@ -138,7 +138,7 @@ def test_packed_commands_reach_their_machine_and_are_logged_and_counted_alike(na
         for each, commands in zip(measures, (gathered.commands, listed), strict=True):
             each.answered(commands, replies, 0.0, reads=False)
     counted = [{name: (f.calls, f.failed) for name, f in each.by_name()} for each in measures]
-    assert counted[0] == counted[1] and counted[0]["etcd.put"][0] > 100 and packed > 300
+    assert counted[0] == counted[1] and counted[0]["etcd"][0] > 100 and packed > 300
     assert machines[0].digest() == machines[1].digest()
 
 

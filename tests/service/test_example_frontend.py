@@ -91,7 +91,7 @@ def test_two_front_doors_share_a_member_and_its_log(tmp_path: Path) -> None:
             assert await redis.ask("GET jam") == "$1"
             assert await redis.hear() == "1"
             counted = dict(made.server.application.stats.by_name())
-            assert counted["example.put"].calls == 2
+            assert counted["example"].calls >= 2
             made.host.snapshots.compaction.begin()
             while made.host.snapshots.running:
                 await asyncio.sleep(0.01)

@@ -31,8 +31,11 @@ SAMPLE_INTERVAL_S: Final = 0.1
 """The time between two samples for the rate of commands."""
 MAX_ARGUMENTS, MAX_ARGUMENT_BYTES = 32, 128
 """The slow log keeps this many arguments of a command, and this many bytes of each."""
+MAX_ERROR_CODES, MAX_ERROR_CODE_LENGTH = 128, 64
+"""Scripts choose the codes of their errors.  Further and longer ones count as `OTHER_ERRORS`."""
+OTHER_ERRORS: Final = "ERR"
 
-_first_word, _second_word = itemgetter(0), itemgetter(1)
+_first_word = itemgetter(0)
 
 
 class CommandNaming:
@@ -43,7 +46,7 @@ class CommandNaming:
     prefixes: frozenset[bytes] = frozenset()
     """Words that may precede the name of a command, such as the number of a database."""
     machines: frozenset[bytes] = frozenset()
-    """The prefixes that name a secondary state machine: see `MultiplexedNaming`."""
+    """The first words that name a secondary state machine: see `MultiplexedNaming`."""
     bundle = b""
     """The name of the command that wraps others, such as EXEC."""
     hidden: frozenset[str] = frozenset()
@@ -69,8 +72,11 @@ class CommandNaming:
 
 
 class MultiplexedNaming(CommandNaming):
-    """Names commands for the statistics when several state machines share the log.  Commands of any
-    but the primary state machine are counted as MACHINE.COMMAND.
+    """Names commands for the statistics when several state machines share the log.
+
+    The users of the primary state machine read the statistics and the slow log.  So of any other
+    state machine's command, only the name of that machine remains: all further words may hold
+    data or credentials.
     """
 
     def __init__(self, primary: CommandNaming, secondaries: Collection[bytes]) -> None:
@@ -78,12 +84,12 @@ class MultiplexedNaming(CommandNaming):
         `secondaries` are the names of the other state machines that share the log.
         """
         self._primary, self.machines = primary, frozenset(secondaries)
-        self.prefixes = primary.prefixes | self.machines
+        self.prefixes = primary.prefixes
         self.bundle, self.hidden, self.short = primary.bundle, primary.hidden, primary.short
 
     def bare(self, command: Command) -> Command:
         if command[0] in self.machines:
-            return [b".".join(command[:2]), *command[2:]]
+            return command[:1]
         return self._primary.bare(command)
 
     def carried(self, command: Command) -> Sequence[Command]:
@@ -189,6 +195,7 @@ class CommandStats:
     def reset(self) -> None:
         """Reset all counters."""
         self.commands: dict[bytes, CommandCounters] = {}
+        """By name in lower case, since a client can spell a long name in a million ways."""
         self.errors: Counter[str] = Counter()
         self.total = self.reads = self.misses = 0
         self._samples: deque[tuple[float, int]] = deque(
@@ -230,16 +237,11 @@ class CommandStats:
         `commands` must not be empty, and `took_s` is their total duration.
         """
         each_s = took_s / len(commands)
-        if type(commands) is not Packed:
-            self._count_each(commands, each_s)
-        elif self.naming.machines.isdisjoint(names := commands.names()):
-            for name, calls in names.items():  # none of them has a prefix, or is a bundle
+        if type(commands) is Packed:
+            for name, calls in commands.names().items():  # none has a prefix, or is a bundle
                 self.count(name, calls, each_s)
-        elif len(names) == 1:
-            for name, calls in commands.inner().names().items():
-                self.count(b"%b.%b" % (commands.last, name), calls, each_s)
         else:
-            self._count_each([*commands], each_s)
+            self._count_each(commands, each_s)
         misses = native.misses(replies) if USED else None
         if misses is None:
             kinds = set(map(type, replies))
@@ -257,11 +259,6 @@ class CommandStats:
         nested in one of them, as in a transaction, are counted too.
         """
         names, naming = set(map(_first_word, commands)), self.naming
-        if len(names) == 1 and names <= naming.machines:
-            words = [*map(_second_word, commands)]
-            for word in set(words):
-                self.count(b"%b.%b" % (commands[0][0], word), words.count(word), each_s)
-            return
         if not names.isdisjoint(naming.prefixes):
             commands = list(map(naming.bare, commands))
             names = set(map(_first_word, commands))
@@ -278,6 +275,7 @@ class CommandStats:
 
     def count(self, name: bytes, calls: int, each_s: float) -> None:
         """Count `calls` of the command `name`, each of which took `each_s`."""
+        name = name.lower()
         counters = self.commands.get(name)
         if counters is None:
             counters = self.commands[name] = CommandCounters()
@@ -289,8 +287,12 @@ class CommandStats:
 
     def failed(self, name: bytes, failure: Failure) -> None:
         """Count an error reply of the command `name`, whose call was counted before."""
-        self.commands[name].failed += 1
-        self.errors[failure.text.partition(" ")[0]] += 1
+        self.commands[name.lower()].failed += 1
+        if name in self.naming.machines:
+            return  # its text may hold that service's data
+        code = failure.text.partition(" ")[0]
+        has_room = len(self.errors) < MAX_ERROR_CODES and len(code) <= MAX_ERROR_CODE_LENGTH
+        self.errors[code if has_room or code in self.errors else OTHER_ERRORS] += 1
 
     @property
     def rate(self) -> float:
@@ -308,16 +310,7 @@ class CommandStats:
 
     def by_name(self) -> Iterator[tuple[str, CommandCounters]]:
         """Yield the counters of each command by lower-case name, however clients spelt it."""
-        merged: dict[str, CommandCounters] = {}
-        for name, counters in self.commands.items():
-            lower_name = name.decode("latin-1").lower()
-            if (total := merged.get(lower_name)) is None:
-                total = merged[lower_name] = CommandCounters()
-            total.calls += counters.calls
-            total.failed += counters.failed
-            total.seconds += counters.seconds
-            total.buckets += counters.buckets
-        return iter(sorted(merged.items()))
+        return ((name.decode("latin-1"), each) for name, each in sorted(self.commands.items()))
 
     def _log_slow(self, with_senders: Sequence[tuple[Command, object]], took_s: float) -> None:
         """Add slow commands to the slow log and the latency monitor.  `with_senders` is a list of

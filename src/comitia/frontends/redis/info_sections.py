@@ -151,7 +151,7 @@ def _commands(server: ServerState) -> dict[str, object]:
     for name, calls in (
         server.db_events.calls.counts.items() if server.db_events is not None else ()
     ):
-        lower = name.decode("latin-1").lower()
+        lower = name.decode("latin-1")
         before = found.get(lower, (0, 0.0, 0))
         found[lower] = before[0] + calls, *before[1:]
     return {

@@ -83,12 +83,11 @@ class LockReporter(Reporter):
 
 
 def _requests(stats: CommandStats, of_locks: bool) -> dict[str, int]:
-    counted = []
-    for name, figures in stats.commands.items():
-        group = name.partition(b".")[0]
-        locks = group.upper() == b"COORDINATION"
-        if group not in stats.naming.machines and locks == of_locks:
-            counted.append(figures)
+    counted = [
+        figures
+        for name, figures in stats.commands.items()
+        if name not in stats.naming.machines and name.startswith(b"coordination") == of_locks
+    ]
     return {
         "requests": sum(each.calls for each in counted),
         "errors": sum(each.failed for each in counted),

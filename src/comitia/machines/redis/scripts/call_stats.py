@@ -26,7 +26,7 @@ class ScriptCallStats:
 
     def note(self, database: int, args: Sequence[bytes]) -> None:
         """Record a command that a script has executed."""
-        self.counts[args[0]] += 1
+        self.counts[args[0].lower()] += 1
         if self._runs:
             self._runs[-1].append((database, args))
 
