@@ -18,7 +18,7 @@ from functools import partial
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
-from comitia.kernel import NodeId, Protocol
+from comitia.kernel import Node, NodeId, Protocol
 from comitia.quorums import Expression, Majority, QuorumSystem, ReadWrite, parse
 from comitia.quorums.parse import names_in
 
@@ -49,6 +49,19 @@ def parse_options(protocol: Protocol, given: Mapping[str, Any], voters: Voters) 
     except ValueError as error:
         raise OptionError(str(error)) from error
     return parsed
+
+
+def capped_options(node: Node, parsed: Mapping[str, Any]) -> list[str]:
+    """Return a warning for each of the `parsed` options that `node` has lowered."""
+    in_force = getattr(node, "options", None)
+    return [
+        f"{name} = {value} could make a message between members too large; "
+        f"this member uses {lowered}"
+        for name, value in parsed.items()
+        if type(value) is int
+        and type(lowered := getattr(in_force, name, None)) is int
+        and lowered < value
+    ]
 
 
 def parse_stored(protocol: Protocol, stored: Mapping[str, Any], voters: Voters) -> dict[str, Any]:

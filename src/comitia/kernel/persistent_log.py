@@ -11,6 +11,8 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
+from comitia.kernel.limits import MAX_ENTRIES
+
 T = TypeVar("T")
 
 
@@ -67,10 +69,11 @@ class Log(Generic[T]):
 
         Return (position of the last item that fits, total size).  The function `size` measures an
         item.  The item at `first`, which must be in the log, is always included, however large it
-        is.
+        is.  At most `MAX_ENTRIES` items fit, however small they are.
         """
         last, total = first, size(self[first])
-        while last < self.last:
+        end = min(self.last, first + MAX_ENTRIES - 1)
+        while last < end:
             more = size(self._backing[last + 1 - self._offset])
             if total + more > limit:
                 break

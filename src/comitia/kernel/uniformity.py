@@ -50,7 +50,10 @@ HEARTBEAT = Free(
 )
 CLOCK_DRIFT = Free("Each member subtracts its own value from the promises that it gives or uses.")
 READS = Free("The leader's value decides; followers give their promises in either mode.")
-SENDING_LIMIT = Free("It limits what this member sends; receivers accept any amount.")
+SENDING_LIMIT = Free(
+    "It limits what this member sends, within "
+    "[what every receiver accepts](limits.md#messages-between-members)."
+)
 BACKLOG_LIMIT = Free("It limits what this member accepts from clients while it leads.")
 RETENTION = Free("A member that needs entries which this one has dropped gets a snapshot.")
 RETRY = Free("It only decides when this member tries again.")

@@ -32,7 +32,7 @@ from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.relay_connections import RelayConnections
-from comitia.options import OptionError, parse_options
+from comitia.options import OptionError, capped_options, parse_options
 from comitia.service import placement
 from comitia.service.member_application import MemberApplication
 from comitia.service.state_format import state_format
@@ -234,6 +234,8 @@ def _build_host(
         node = protocol.make(config.node, tuple(config.initial_members()), **node_options)
     except (TypeError, ValueError) as error:
         raise _unusable_options(config, error) from error
+    for warning in capped_options(node, node_options):
+        log.warning("an option is capped", reason=warning)
     application.before_start(node)
     settings = MemberSettings(
         config, protocol, node, application.compared_settings, application.equal_settings

@@ -7,6 +7,7 @@ import re
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from comitia.kernel.limits import MAX_REQUEST_BYTES
 from comitia.kernel.uniformity import Free, Logged
 from comitia.node.settings.general import SHORTEST_TIMEOUT_MS
 from comitia.system.settings import (
@@ -18,8 +19,6 @@ from comitia.system.settings import (
     setting,
 )
 
-MAX_REQUEST_BYTES: Final = 32 << 20
-"""Half of the longest message between members."""
 _UNITS_MS: Final = {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _RETENTION: Final = Logged("The leader writes its own value into the log.")
 

@@ -7,6 +7,7 @@ import struct
 import google_crc32c
 
 from comitia.extras import pip_install
+from comitia.kernel.limits import MAX_MESSAGE_BYTES
 
 HELLO, WELCOME, REFUSED = 1, 2, 3
 PING, PONG = 4, 5
@@ -25,7 +26,7 @@ REPAIR = 14, 15, 16
 RELAY = 17
 """In place of HELLO and WELCOME, on a connection that then carries an operator's request."""
 
-LIMIT = 64 << 20
+LIMIT = MAX_MESSAGE_BYTES
 """The largest payload."""
 HANDSHAKE_LIMIT = 1 << 16
 """The largest payload before the other side has identified itself."""

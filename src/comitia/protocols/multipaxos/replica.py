@@ -10,6 +10,7 @@ ballot already has the commands.  Any other replica asks for them.
 from __future__ import annotations
 
 from comitia.kernel import Ballot, NodeId, Out, Slot, fired, received
+from comitia.kernel.limits import CATCH_UP_FACTOR
 from comitia.protocols.multipaxos.messages import (
     CatchUp,
     Command,
@@ -23,7 +24,7 @@ from comitia.protocols.multipaxos.messages import (
 )
 from comitia.protocols.multipaxos.section import Section
 
-AT_ONCE = 4
+AT_ONCE = CATCH_UP_FACTOR
 """The size of an answer to a lagging replica, as a multiple of `max_message_bytes`.
 
 With less, a slow replica would receive less than clients write meanwhile, and never catch up.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from comitia.kernel import Record, choose_beat
+from comitia.kernel import Record, choose_beat, limits
 from comitia.kernel import uniformity as rules
 
 
@@ -40,6 +40,7 @@ class Options(Record, kw_only=True):
 
     def __post_init__(self) -> None:
         choose_beat(self, "heartbeat_ms", self.election_timeout_ms)
+        limits.cap(self, max_append_bytes=limits.MAX_SENDING_BYTES)
 
     def check(self) -> None:
         """Raise ValueError when these options cannot work together."""

@@ -13,6 +13,7 @@ any time, so they arrive in as many messages as necessary.
 from __future__ import annotations
 
 from comitia.kernel import NodeId, Out, fired, received
+from comitia.kernel.limits import CATCH_UP_FACTOR
 from comitia.protocols.viewstamped.messages import (
     CommittedState,
     GetState,
@@ -25,7 +26,7 @@ from comitia.protocols.viewstamped.messages import (
 from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING, STATE_TRANSFER, VIEW_CHANGE
 
-AT_ONCE = 4
+AT_ONCE = CATCH_UP_FACTOR
 """The size of an answer to a lagging replica, as a multiple of `max_message_bytes`.
 
 With less, a slow replica would receive less than clients write meanwhile, and never catch up.

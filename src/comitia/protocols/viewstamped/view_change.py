@@ -7,6 +7,7 @@ ops fetches those first: they are the same in every log that it can choose.
 from __future__ import annotations
 
 from comitia.kernel import Map, NodeId, Out, fired, received
+from comitia.kernel.limits import MAX_SENDING_BYTES
 from comitia.protocols.viewstamped.messages import (
     AgreeToLeave,
     AskToLeave,
@@ -16,6 +17,7 @@ from comitia.protocols.viewstamped.messages import (
     StartView,
     StartViewChange,
     View,
+    size_of,
 )
 from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING, VIEW_CHANGE
@@ -218,8 +220,8 @@ class ViewChange(Section):
         """
         base = max(base, self.log.first - 1)
         if base < self.commit_number:
-            fitting = base + len(self.ops_after(base, self.options.max_message_bytes))
-            if fitting < self.commit_number:
+            last, size = self.log.fitting(base + 1, size_of, self.options.max_message_bytes)
+            if last < self.commit_number or size > MAX_SENDING_BYTES:
                 base = self.commit_number
         ops = self.log.slice(base + 1, self.op_number)
         out.send(to, StartView(self.view, base, ops, self.commit_number))

@@ -43,6 +43,7 @@ def check(file: Path) -> None:
     from comitia.node.tls.keyring import name_of
     from comitia.ops.byzantine.agreed_status import MEMBERS_ASK_WARNING
     from comitia.ops.byzantine.votes import max_faulty
+    from comitia.options import capped_options
     from comitia.service.member import options
 
     try:
@@ -75,6 +76,9 @@ def check(file: Path) -> None:
     encrypted += ", if others want it" if config.tls and config.tls_optional else ""
     asked = "no password" if password is None else "a password"
     click.echo(f"  connections are {encrypted}, clients need {asked}")
+    voters = tuple(config.initial_members())
+    for warning in capped_options(protocol.make(voters[0], voters, **chosen), chosen):
+        click.echo(f"! {warning}")
     if config.placement != Placement():
         placement = f"zone {config.zone or 'not set'}, priority {config.priority}"
         click.echo(f"  {placement}" if trusts_leader else f"! {placement}: {NO_PLACEMENTS}")

@@ -12,7 +12,9 @@ from comitia.machines.reply import Failure
 
 _DECIMAL = re.compile(rb"[+-]?(\d++\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 _INFINITE = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
-_HEXADECIMAL = re.compile(rb"[+-]?0x([0-9a-f]++\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?", re.IGNORECASE)
+_HEXADECIMAL = re.compile(
+    rb"[+-]?0x([0-9a-f]++\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?", re.IGNORECASE
+)
 _SPACES = b" \t\n\v\f\r"
 
 
