@@ -21,7 +21,7 @@ from comitia.engine.messages import (
     Kind,
     More,
     Opened,
-    Position,
+    Purge,
     Request,
     Start,
     ToEngine,
@@ -218,12 +218,22 @@ class EngineClient:
         self.post(request)
         return stream
 
+    def is_at_rest(self, database: str, number: int) -> bool:
+        """Return whether `database` has no request, and was opened at or before that command."""
+        found = self.found.get(database)
+        if found is None or found.position.number > number:
+            return False
+        return all(stream.database != database for stream in self.streams.values())
+
+    def purge(self, databases: list[str]) -> None:
+        """Free all that remains of removed `databases`; see `Purge`."""
+        for name in databases:
+            self.found.pop(name, None)
+        self.post(Purge(databases))
+
     def close_unused(self, database: str) -> bool:
         """Close `database` unless it has files or requests; return whether it has none."""
-        found = self.found.get(database)
-        if found is None or found.position != Position():
-            return False
-        if any(stream.database == database for stream in self.streams.values()):
+        if not self.is_at_rest(database, 0):
             return False
         del self.found[database]
         self.post(Close(database))

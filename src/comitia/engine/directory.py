@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import os
 import re
+from collections import defaultdict
 from pathlib import Path
 
 from comitia.machines.file_owner import FileError, FileUnreadable
@@ -100,3 +101,15 @@ def write_again(path: Path, fd: int) -> None:
 def database_files(directory: Path) -> list[Path]:
     """Return the database files in `directory`, with SQLite's files beside them."""
     return sorted([*directory.glob(f"*{SUFFIX}"), *directory.glob(f"*{SUFFIX}-*")])
+
+
+def tombstones(directory: Path) -> dict[str, Path]:
+    """Return the journals that are their database's only file, as after its removal, by name."""
+    files = defaultdict(list)
+    for path in database_files(directory):
+        files[path.name.partition(SUFFIX)[0]].append(path)
+    return {
+        name: path
+        for name, (path, *others) in files.items()
+        if not others and path.name.startswith(name + SUFFIX + JOURNAL)
+    }

@@ -7,6 +7,7 @@ import contextlib
 import struct
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ import msgspec
 
 from comitia.engine import snapshots
 from comitia.engine.client import NO_RESULT, EngineClient, Stream
-from comitia.engine.directory import DATABASE_NAME
+from comitia.engine.directory import DATABASE_NAME, tombstones
 from comitia.engine.messages import (
     EngineCommand,
     Kind,
@@ -37,6 +38,8 @@ from comitia.system.watchdog import Watchdog
 
 MAX_DATABASES = 64
 """The most databases of one machine; the limit is part of the replicated behaviour."""
+REMOVALS_PER_CHECKPOINT = 100
+"""After this many removals of databases, the member takes a checkpoint in order to purge them."""
 BUSY_BYTES = 4 << 20
 """While the engine is this far behind, front ends should hold back new writes."""
 PAUSE_BYTES = 32 << 20
@@ -91,7 +94,11 @@ class EngineMachine(FileOwner):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._client: EngineClient | None = None
         self._opened: set[str] = set()
-        self.removed: set[str] = set()
+        self.removed: dict[str, int] = {}
+        """The databases that await their purge, each with the number of its removal."""
+        self.has_clients: Callable[[str], bool] = lambda database: False
+        """Returns whether this member's clients may have sessions on a database in the engine."""
+        self._removals = 0  # since the last checkpoint began
         self._unpacked_bytes = 0  # nonzero if the files come from a complete snapshot
         self._paused = False
 
@@ -143,11 +150,14 @@ class EngineMachine(FileOwner):
     def submit_removal(self, database: str, payload: bytes) -> None:
         """Submit the command that removes `database`, and forget the database.
 
-        Its executor must keep its position, for a restart from an earlier checkpoint.
+        Its executor must keep its position in a tombstone, for a restart from an earlier
+        checkpoint.  The next checkpoint makes that obsolete; see `prepare_purge`.
         """
-        self.submit(database, payload)
+        self.removed[database] = self.submit(database, payload)
         del self.databases[database]
-        self.removed.add(database)
+        self._removals += 1
+        if self._removals >= REMOVALS_PER_CHECKPOINT and self._host is not None:
+            self._host.request_checkpoint()
 
     def result(self, number: int, done: Callable[[Any], None]) -> None:
         """Pass the result of the command `number` to `done`, once the command is committed.
@@ -355,7 +365,7 @@ class EngineMachine(FileOwner):
 
     def _snapshot(self, kind: Kind) -> Iterator[bytes]:
         readers = [snapshots.FileReader(self._open(name), name, kind) for name in self.databases]
-        for name in sorted(self.removed & self._opened):  # a crash must not bring its files back
+        for name in sorted(self.removed.keys() & self._opened):  # a crash must not undo a removal
             readers.append(snapshots.FileReader(self._open(name), name, Kind.SYNC))
         chunks = snapshots.chunks_of(self._header(), readers)
         for reader in readers:  # an abandoned copy would let SQLite's log grow for ever
@@ -387,6 +397,8 @@ class EngineMachine(FileOwner):
         if any(rest):
             raise DecodeError("the snapshot of the databases has chunks after its end")
         self.number, self.time_ms, self.databases = header.number, header.time_ms, header.databases
+        found = tombstones(Path(self._host.directory)) if self._host is not None else {}
+        self.removed = {name: self.number for name in found if name not in self.databases}
         self.load_state(header.state)
         if not self.databases:
             return
@@ -426,11 +438,36 @@ class EngineMachine(FileOwner):
 
     def check_files(self) -> Iterator[int]:
         for name in list(self.databases):
+            if name not in self.databases:  # it was removed meanwhile, and must stay closed
+                continue
             request = SteppedRequest(self._open(name), name, Kind.CHECK)
             try:
                 yield from (size or 0 for size in request.items())
             finally:
                 request.stream.cancel()
+
+    def prepare_purge(self) -> Callable[[], None]:
+        self._removals = 0
+        for name in self.databases:  # some may have been created again
+            self.removed.pop(name, None)
+        return partial(self._purge, self._client, dict(self.removed))
+
+    def _purge(self, client: EngineClient | None, removals: dict[str, int]) -> None:
+        """Purge the databases that are untouched since these `removals`, and unused."""
+        if client is None or client is not self._client or not client.is_attached:
+            return  # a restore finds the tombstones again
+        names = [
+            name
+            for name, number in removals.items()
+            if self.removed.get(name) == number and name not in self.databases
+            if not self.has_clients(name)
+            if name not in self._opened or client.is_at_rest(name, number)
+        ]
+        for name in names:
+            del self.removed[name]
+            self._opened.discard(name)
+        if names:
+            client.purge(names)
 
     def open_files(self, host: FileHost) -> None:
         self._host, self._loop = host, _running_loop()

@@ -71,6 +71,12 @@ class Close(Message):
     database: str
 
 
+class Purge(Message):
+    """Closes removed databases that have no running request, and deletes their tombstones."""
+
+    databases: list[str]
+
+
 class Execute(Message):
     """Executes commands, in order after all earlier ones."""
 
@@ -186,7 +192,7 @@ class Fatal(Message):
     """Whether a file is damaged or unreadable: see `FILE_ERRORS`."""
 
 
-ToEngine = Start | Open | Close | Execute | Request | More | Cancel | Notify
+ToEngine = Start | Open | Close | Purge | Execute | Request | More | Cancel | Notify
 ToMember = Opened | Executed | Items | Usage | Fatal
 
 encode = msgspec.msgpack.Encoder().encode

@@ -33,6 +33,7 @@ from comitia.engine.messages import (
     Notify,
     Open,
     Opened,
+    Purge,
     Request,
     Start,
     ToEngine,
@@ -149,9 +150,19 @@ class Engine:
             self._writers[message.database].notify(msgspec.msgpack.decode(message.body))
         elif isinstance(message, Close):
             self._writers.pop(message.database).close()
+        elif isinstance(message, Purge):
+            self._purge(message.databases)
         else:
             assert isinstance(message, Open), message
             self._writers[message.database] = DatabaseWriter(self, message)
+
+    def _purge(self, databases: list[str]) -> None:
+        tombstones = directory.tombstones(self.directory)
+        for name in databases:
+            if name in self._writers:
+                self._writers.pop(name).close()
+            if name in tombstones:  # if a crash undoes this, the next start finds it again
+                tombstones[name].unlink()
 
     @property
     def is_acknowledged_early(self) -> bool:

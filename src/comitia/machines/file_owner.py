@@ -200,6 +200,14 @@ class FileOwner:
         """
         cast(StateMachine, self).restore(chunks)
 
+    def prepare_purge(self) -> Callable[[], None]:
+        """Return a function that frees what only the checkpoints before the present state need.
+
+        The member asks as it begins a snapshot, and calls the function once its log on disk starts
+        with that snapshot.  It may never call it.
+        """
+        return lambda: None
+
     def mismatches(self) -> int:
         """Return how many commands had another result here than at their sender.
 

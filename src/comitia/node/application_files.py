@@ -69,6 +69,10 @@ class ApplicationFiles:
     def adopt(self) -> None:
         """Accept the files as they are, even if they are ahead of the whole log; for a rescue."""
 
+    def prepare_purge(self) -> Callable[[], None]:
+        """Return a function that frees what only the snapshots before the present state need."""
+        return lambda: None
+
     def checks(self) -> dict[str, Iterator[int]]:
         """Return, for each service with files, the steps that verify them.
 

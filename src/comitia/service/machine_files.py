@@ -176,6 +176,16 @@ class MachineFiles(ApplicationFiles):
         for owner in self._owners.values():
             owner.adopt_files()
 
+    def prepare_purge(self) -> Callable[[], None]:
+        # For a stalled service, the new snapshot holds an earlier checkpoint.
+        purges = {name: owner.prepare_purge() for name, owner in self._in_use().items()}
+
+        def purge() -> None:
+            for name in sorted(purges.keys() & self._in_use().keys()):
+                purges[name]()
+
+        return purge
+
     def checks(self) -> dict[str, Iterator[int]]:
         owners = self._in_use().items()
         return {

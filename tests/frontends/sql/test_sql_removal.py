@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from node_cluster import eventually
 from sql_cluster import SqlCluster, shared_cluster, sql_cluster
 
 from comitia.engine.machine import MAX_DATABASES
@@ -59,3 +60,76 @@ async def test_a_removal_follows_a_commit_and_reaches_a_member_that_was_down(tmp
             assert await own.client(id).rows("SELECT * FROM sqlite_master") == []
             assert not own.listener(id).machine.databases
         assert not list(tmp_path.glob("n*/sql/main.sqlite"))
+
+
+async def create_and_drop(cluster: SqlCluster, name: str) -> None:
+    client = cluster.client(database=name)
+    await client.script(f"CREATE TABLE t (a); SELECT * FROM t; DROP DATABASE {name}")
+    client.stream.close()
+    await eventually(lambda: cluster.listener().databases.writers[name].is_idle)
+
+
+async def take_checkpoint(cluster: SqlCluster) -> None:
+    await cluster.client().script("CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)")
+    host = cluster.running[1].host
+    slot = host.applied
+    host.snapshots.request_checkpoint()
+    host.wake()
+    await eventually(lambda: host.snapshots.durable_slot >= slot)
+
+
+def names_on_disk(cluster: SqlCluster) -> set[str]:
+    return {path.name.partition(".")[0] for path in cluster.data.glob("n1/sql/*.sqlite*")}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("in_process", [True, False])
+async def test_ever_new_names_leave_neither_files_nor_memory(tmp_path, monkeypatch, in_process):
+    monkeypatch.setattr("comitia.engine.machine.REMOVALS_PER_CHECKPOINT", 3)
+    async with sql_cluster(tmp_path, 1, in_process) as own:
+        machine, writers = own.listener().machine, own.listener().databases.writers
+        await create_and_drop(own, "first")
+        for number in range(6):
+            await create_and_drop(own, f"gone{number}")
+        await eventually(lambda: "first" not in {*names_on_disk(own), *machine.usage.live_bytes})
+        assert "first" not in {*writers, *machine.removed, *machine._opened, *machine._client.found}
+
+        await own.client(database="first").execute("CREATE TABLE t AS SELECT 7")
+        await own.stop(1)
+        await own.start(1)
+        assert await own.client(database="first").value("SELECT * FROM t") == 7
+
+
+@pytest.mark.slow
+async def test_a_tombstone_stays_while_a_restart_would_look_for_its_database(tmp_path, monkeypatch):
+    async with sql_cluster(tmp_path, 1) as own:
+        client, host = own.client(database="old"), own.running[1].host
+        await client.execute("CREATE TABLE t (a)")
+        await take_checkpoint(own)
+        await client.execute("DROP DATABASE old")
+        client.stream.close()
+        await create_and_drop(own, "other")
+        compaction = host.snapshots.compaction
+        monkeypatch.setattr(compaction, "_laggard_needs_log", lambda: True)
+        compaction.begin()
+        await eventually(lambda: not compaction.running)
+        await own.stop(1)
+        assert "old" in names_on_disk(own)
+        await own.start(1)
+        await take_checkpoint(own)
+        await eventually(lambda: names_on_disk(own) == {"main"})
+
+
+@pytest.mark.slow
+async def test_a_connection_delays_the_purge_and_a_restart_does_not_forget_it(tmp_path) -> None:
+    async with sql_cluster(tmp_path, 1) as own:
+        client = own.client(database="used")
+        await client.script("CREATE TABLE t (a); DROP DATABASE used")
+        await client.execute("CREATE TEMP TABLE own AS SELECT 7")
+        await take_checkpoint(own)
+        assert await client.value("SELECT * FROM own") == 7
+        await own.stop(1)
+        assert names_on_disk(own) == {"main", "used"}
+        await own.start(1)
+        await take_checkpoint(own)
+        await eventually(lambda: names_on_disk(own) == {"main"})

@@ -362,7 +362,7 @@ async def test_unknown_names_count_only_while_they_have_a_stream(
     databases, machine = cluster.listener().databases, cluster.listener().machine
 
     def unknown() -> set[str]:
-        return {*databases.writers, *machine._opened} - machine.databases.keys() - machine.removed
+        return {*databases.writers, *machine._opened} - {*machine.databases, *machine.removed}
 
     limit = len(unknown()) + 3  # other tests have left streams open
     monkeypatch.setattr("comitia.frontends.sql.databases.MAX_UNKNOWN_NAMES", limit)

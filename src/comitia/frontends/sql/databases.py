@@ -22,19 +22,20 @@ class Databases(DatabaseAccess):
         super().__init__(backend, machine)
         self.writers: dict[str, Writer] = {}
         machine.locks.on_change, machine.on_entry = self._lock_changed, self._receive_notes
+        machine.has_clients = self.writers.__contains__
 
     def make_room(self, database: str, in_use: Iterable[str]) -> None:
-        """Prepare a stream to `database`: if its name is new, forget the unknown names that have
-        no stream, and so are not `in_use`.  Raises HranaError if too many remain.
+        """Prepare a stream to `database`: if its name is new, forget the unknown and the removed
+        names that are not `in_use` by a stream.  Raises HranaError if too many unknown ones remain.
         """
         if database in self.writers or database in self.machine.databases:
             return
-        unknown = self.writers.keys() - self.machine.databases.keys() - self.machine.removed
-        for name in sorted(unknown.difference(in_use)):
-            if self.writers[name].is_idle and self.machine.close_unused(name):
+        absent, removed = self.writers.keys() - self.machine.databases.keys(), self.machine.removed
+        for name in sorted(absent.difference(in_use)):
+            if self.writers[name].is_idle and (name in removed or self.machine.close_unused(name)):
                 self.writers.pop(name).close()
-                unknown.remove(name)
-        if len(unknown) >= MAX_UNKNOWN_NAMES:
+                absent.remove(name)
+        if len(absent.difference(removed)) >= MAX_UNKNOWN_NAMES:
             raise failure(
                 "SQLITE_CANTOPEN",
                 f"unable to open database {database!r}: this member has open connections to "

@@ -233,6 +233,7 @@ class Compaction:
         self.last_duration_s = 0.0
         self._laggard_deadline_s = 0.0
         self._pinned_slots: list[Slot] = []
+        self._purge: Callable[[], None] | None = None  # once the log starts at the newest snapshot
 
     @contextmanager
     def pinned(self, slot: Slot) -> Iterator[None]:
@@ -461,6 +462,7 @@ class Compaction:
         cpu_timer, make_chunks, files = CpuTimer(), self._application.snapshot, None
         with_files = captured is None and self._application.files.needs_checkpoints
         self._observer.on_snapshot_begun(with_files)
+        purge = None if captured else self._application.files.prepare_purge()
         if with_files and not complete:
             self._attempts += 1
             files = snapshots.files_path(self._directory, slot, self._attempts)
@@ -487,6 +489,7 @@ class Compaction:
                 self._newest_slots[0], keep=(self.durable_slot, local.snapshot_slot)
             )
             self._newest_slots = self._newest_slots[1], slot
+            self._purge = purge
             self._application.snapshot_stored(slot)
             self._observer.on_snapshot_stored(slot, with_files, complete)
             self._pending_cut = Compact(slot, digest=writer.digest)
@@ -669,6 +672,9 @@ class Compaction:
         self._laggard_deadline_s = time.monotonic() + patience_s
         self.with_directory = {each for each in self.with_directory if each >= slot}
         self._delete_before(slot)
+        if self._purge is not None and slot == self._newest_slots[1]:
+            purge, self._purge = self._purge, None
+            purge()
         is_short = self._storage.written_bytes - self._bytes_at_rewrite < self.log_bytes
         if slot == self._required_cut and is_short and self._storage.space_warning is None:
             return  # such snapshots may be frequent, and a rewrite copies all trailing entries
