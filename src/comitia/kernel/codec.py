@@ -14,6 +14,9 @@ import msgspec
 from comitia.kernel.message import Message
 from comitia.kernel.node import LawBroken
 
+MALFORMED = msgspec.MsgspecError, ValueError, RecursionError
+"""All that msgspec raises for bad bytes; it recurses even into a field that it skips."""
+
 
 class DecodeError(ValueError):
     """The bytes are not a message of this protocol and version; the text says why."""
@@ -60,7 +63,7 @@ class Codec:
             raise DecodeError(self._stranger(frame))
         try:
             return self._decode(memoryview(frame)[len(head) :])
-        except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        except MALFORMED as error:
             raise DecodeError(f"no {self.protocol} v{self.version} message: {error}") from error
 
     def _stranger(self, frame: bytes) -> str:
@@ -69,6 +72,6 @@ class Codec:
             protocol, version, _ = msgspec.msgpack.decode(
                 frame, type=tuple[str, int, msgspec.Raw], strict=True
             )
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except MALFORMED:
             return f"{want}, got {len(frame)} bytes that carry no protocol and version"
         return f"{want}, got {protocol[:40]} v{version}"

@@ -24,6 +24,8 @@ from comitia.quorums.expression import Expression, Member, all_of, any_of, choos
 MAX_DEPTH: Final = 50
 MAX_MENTIONS: Final = 20_000
 """Limits the result of a function: `fano` and `wall` repeat their terms, so nesting multiplies."""
+MAX_WORD_LENGTH: Final = 4000
+"""Python converts at most 4,300 digits to a number."""
 TOKEN = re.compile(
     r"\s*(?:(?P<name>(?:[^\W\d][\w.-]*|\d+(?:\.\d+){3})(?::\d{2,5})?)"
     r"|(?P<number>\d+)|(?P<sign>[-+*(),=]))"
@@ -91,6 +93,8 @@ def _tokens(text: str) -> list[Token]:
             raise ExpressionError(f"{text[at]!r} has no meaning here", text, at)
         kind = found.lastgroup
         assert kind is not None
+        if len(found[kind]) > MAX_WORD_LENGTH:
+            raise ExpressionError(f"this {kind} is too long", text, found.start(kind))
         tokens.append(Token(kind, found[kind], found.start(kind)))
         at = found.end()
     return [*tokens, Token("end", "", len(text))]

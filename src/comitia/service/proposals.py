@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from comitia.kernel import NodeId, Propose, Record
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.exactly_once import (
     Batch,
@@ -228,7 +229,7 @@ class ProposalQueue:
     def _on_refusal_message(self, src: NodeId, payload: bytes) -> None:
         try:
             refusal = _decode_refused(memoryview(payload)[1:])
-        except msgspec.MsgspecError:
+        except MALFORMED:
             return  # from another version: the batch is sent again in time
         self._on_refused(refusal.incarnation, refusal.sequence)
 

@@ -33,10 +33,11 @@ def rows(text: str) -> Iterator[tuple[int, dict[str, Any]]] | None:
     """
     for above, line in enumerate(text.split("\n")[:_MAX_HEADING_LINE]):
         for delimiter in ",;\t|":
-            names = [
-                name.strip(" \ufeff").lower()
-                for name in next(csv.reader([line], delimiter=delimiter), ())
-            ]
+            try:
+                cells = next(csv.reader([line], delimiter=delimiter), [])
+            except csv.Error:  # a line of another format may be too long, or hold a carriage return
+                continue
+            names = [name.strip(" \ufeff").lower() for name in cells]
             if set(names) >= _NEEDED:
                 return _events(text, above + 1, names, delimiter)
     return None

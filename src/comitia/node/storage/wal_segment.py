@@ -21,6 +21,7 @@ from pathlib import Path
 import google_crc32c
 import msgspec
 
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import Record
 
 FORMAT = 2
@@ -107,7 +108,7 @@ class Framing:
             return None
         try:
             return _decode_items(payload), end
-        except msgspec.MsgspecError:
+        except MALFORMED:
             return None
 
     def starts(self, data: bytes, offset: int) -> bool:
@@ -148,7 +149,7 @@ def read_header(path: Path, data: bytes, size: int) -> SegmentHeader:
         raise CorruptLog(path, 0, "the header is damaged")
     try:
         header = _decode_header(body)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise CorruptLog(path, 0, f"the header is damaged: {error}") from error
     if header.format != FORMAT:
         raise CorruptLog(path, 0, f"format {header.format}; this version reads {FORMAT}")

@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from comitia.kernel import NodeId
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import Record, replace
 from comitia.system.addresses import Address
 from comitia.system.fsync import sync, sync_directory
@@ -218,5 +219,5 @@ def decode(data: bytes) -> tuple[AddressEntry, ...]:
     """Decode the address book entries in `data`; raises AddressBookError."""
     try:
         return _decode(data)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise AddressBookError(f"no address book: {error}") from error

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from comitia.kernel import NodeId
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import Record
 from comitia.kernel.second_cluster import Caller, Whereabouts
 from comitia.node.storage.wal_segment import Identity
@@ -59,7 +60,7 @@ def decode(payload: bytes) -> Handshake:
     """Return the handshake in `payload`; raises HandshakeError."""
     try:
         return _decode(payload)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise HandshakeError(f"no handshake: {error}") from error
 
 

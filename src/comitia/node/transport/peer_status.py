@@ -8,6 +8,7 @@ import msgspec
 
 from comitia.kernel import NodeId
 from comitia.kernel.admission import Introduction
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import Record
 from comitia.node.feature_levels import MemberLevels
 from comitia.node.stall_report import Stall
@@ -115,5 +116,5 @@ def decode(payload: bytes) -> PeerReport:
     """Return the report in `payload`; raises ReportError."""
     try:
         return _decode(payload)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise ReportError(f"no report: {error}") from error

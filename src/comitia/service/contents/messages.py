@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from comitia.kernel import NodeId, Slot
+from comitia.kernel.codec import MALFORMED
 from comitia.node.application_interface import HostAPI
 
 TAG = b"C"
@@ -91,7 +92,7 @@ def decode(payload: bytes) -> Message | None:
     """Return the message in `payload`; None if only a later release knows it."""
     try:
         message: Message = _decode(payload[len(TAG) :])
-    except msgspec.MsgspecError:
+    except MALFORMED:
         return None
     return message
 
@@ -107,5 +108,5 @@ def decode_marker(value: bytes) -> Marker | None:
         return None
     try:
         return msgspec.msgpack.decode(value[len(MARKER_TAG) :], type=Marker)
-    except msgspec.MsgspecError:
+    except MALFORMED:
         return None

@@ -8,7 +8,7 @@ from typing import Any
 
 from comitia.tla.errors import CheckerLimitError, Place, SpecError
 from comitia.tla.strict_equality import distinct
-from comitia.tla.syntax.tokens import SYNONYMS
+from comitia.tla.syntax.tokens import SYNONYMS, number
 from comitia.tla.values import FALSE, TRUE, EvalError, Function, ModelValue, show
 
 LISTS = {
@@ -221,7 +221,7 @@ class _ConfigParser:
         if word.startswith('"'):
             return word[1:-1]
         if re.fullmatch(r"-?[0-9]+", word):
-            return int(word)
+            return number(word, self.words[self.at - 1][1])
         if not re.fullmatch(r"\w+", word):
             self.at -= 1
             raise self.fail("expected a value")

@@ -91,6 +91,14 @@ def tokens(text: str, file: str) -> list[Token]:
     return [*found, Token("stop", "the end of the file", last)]
 
 
+def number(word: str, place: Place) -> int:
+    """Return the value of a numeral, such as `31` or `\\h1F`.  Raises SpecError."""
+    try:
+        return int(str(int(word[2:], BASES[word[1].lower()])) if word[0] == "\\" else word)
+    except ValueError:  # Python converts only 4,300 decimal digits, in either direction
+        raise SpecError("this number has too many digits", place) from None
+
+
 def module_start(text: str) -> int:
     """Return the offset at which the first module begins; any text may precede it."""
     found = HEADER.search(text)
@@ -132,8 +140,8 @@ def _tokens(text: str, file: str) -> Iterator[Token]:
             open_modules += word == "MODULE"
         elif kind == "word":
             kind = "symbol"
-        elif kind == "number" and word.startswith("\\"):
-            word = str(int(word[2:], BASES[word[1].lower()]))
+        elif kind == "number":
+            word = str(number(word, place))
         elif kind == "string":
             if why := undecoded(word):
                 raise SpecError(why, place)

@@ -205,7 +205,7 @@ def _test(name: str, argument: Any, key_of: Collation) -> Predicate:
         case "$regex", str():
             try:
                 pattern = re.compile(argument)
-            except (re.error, RecursionError, OverflowError) as error:
+            except (re.error, RecursionError, OverflowError, ValueError) as error:
                 raise CouchError(400, "bad_arg", f"Bad argument for $regex: {error}") from None
             return lambda value: isinstance(value, str) and pattern.search(value) is not None
         case "$elemMatch" | "$allMatch" | "$keyMapMatch", dict():
