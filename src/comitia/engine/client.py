@@ -63,6 +63,10 @@ class Observer(Protocol):
         """Called once if the engine stops by itself."""
 
 
+def _ignore(_: object) -> None:
+    pass
+
+
 class Stream:
     """The member's handle on a running request."""
 
@@ -74,7 +78,7 @@ class Stream:
         on_end: Callable[[str | None], None],
     ) -> None:
         self._client, self._id, self.database = client, request.id, request.database
-        self._on_items, self.on_end = on_items, on_end
+        self._on_items, self._on_end = on_items, on_end
         self._paused = self._parked = False
 
     def pause(self) -> None:
@@ -92,6 +96,12 @@ class Stream:
         """Interrupt the request, unless it has ended.  Its callbacks are not called again."""
         if self._client.streams.pop(self._id, None) is not None:
             self._client.post(Cancel(self._id))
+            self._on_items = self._on_end = _ignore
+
+    def end(self, error: str | None) -> None:
+        """Report the end, and let go of the callbacks: their owner often refers to this stream."""
+        on_end, self._on_items, self._on_end = self._on_end, _ignore, _ignore
+        on_end(error)
 
     def deliver(self, message: Items) -> None:
         """Pass the items of `message` on, and then end or continue the request."""
@@ -102,7 +112,7 @@ class Stream:
             if not self._paused:
                 self.resume()
         elif self._client.streams.pop(self._id, None) is not None:
-            self.on_end(message.error)
+            self.end(message.error)
 
 
 class EngineClient:
@@ -293,4 +303,4 @@ class EngineClient:
         for done in waiters.values():
             done(NO_RESULT)
         for stream in streams.values():
-            stream.on_end("this member's database engine has stopped; try again")
+            stream.end("this member's database engine has stopped; try again")

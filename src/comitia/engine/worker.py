@@ -395,6 +395,7 @@ class RunningRequest:
         if not parked:
             del self._engine.requests[self._request.id]
             self._items.close()
+            self._call.send = lambda item: None  # the method would keep this request in a cycle
         self._engine.send(Items(self._request.id, items, parked, not parked, text))
 
     def _fill_window(self) -> bool:

@@ -36,25 +36,27 @@ def cheapest_quorum(expression: Expression, cost: Mapping[int, Number]) -> Price
     solved = BoundedMemo[Expression, PricedQuorum | None](
         {ALWAYS: PricedQuorum(0, frozenset()), NEVER: None}
     )
+    return _cheapest(expression, cost, solved)
 
-    def solve(e: Expression) -> PricedQuorum | None:
-        if e not in solved:
-            solved[e] = compute(e)
+
+def _cheapest(
+    e: Expression, cost: Mapping[int, Number], solved: BoundedMemo[Expression, PricedQuorum | None]
+) -> PricedQuorum | None:
+    if e in solved:
         return solved[e]
-
-    def compute(e: Expression) -> PricedQuorum | None:
-        if isinstance(e, Member):
-            return PricedQuorum(cost[e.id], frozenset((e.id,)))
-        if (split := split_on_shared_member(e)) is not None:
-            member, within, without = split[0], solve(split[1]), solve(split[2])
-            if within is not None:
-                within = PricedQuorum(within.cost + cost[member], within.quorum | {member})
-            return min((p for p in (without, within) if p is not None), key=_cost, default=None)
+    if isinstance(e, Member):
+        solved[e] = PricedQuorum(cost[e.id], frozenset((e.id,)))
+    elif (split := split_on_shared_member(e)) is not None:
+        member = split[0]
+        within, without = _cheapest(split[1], cost, solved), _cheapest(split[2], cost, solved)
+        if within is not None:
+            within = PricedQuorum(within.cost + cost[member], within.quorum | {member})
+        solved[e] = min((p for p in (without, within) if p is not None), key=_cost, default=None)
+    else:
         assert isinstance(e, Gate)
-        terms = [(solve(t), weight) for t, weight in zip(e.terms, e.weights, strict=True)]
-        return _cheapest_terms(e.need, [(p, weight) for p, weight in terms if p is not None])
-
-    return solve(expression)
+        terms = zip([_cheapest(t, cost, solved) for t in e.terms], e.weights, strict=True)
+        solved[e] = _cheapest_terms(e.need, [(p, weight) for p, weight in terms if p is not None])
+    return solved[e]
 
 
 def _cost(priced: PricedQuorum) -> Number:

@@ -16,8 +16,10 @@ from typing import Final, TypeAlias
 from urllib.parse import parse_qs, unquote
 
 from comitia.service.connection import BUDGETED_BYTES, ClientConnection
+from comitia.service.responder import DelegatingConnection, Responder
 from comitia.system import http_rules
 from comitia.system.addresses import Address
+from comitia.system.gc import drop_tracebacks
 from comitia.system.http1 import CONTINUE, Http1Codec, InvalidRequest, Phase, RequestHead
 from comitia.system.logging import Logger
 
@@ -118,11 +120,8 @@ async def gathered(chunks: Chunks) -> bytes | Chunks:
     return body
 
 
-class HttpResponder:
-    """Reads the requests of one connection, and answers them one after another.
-
-    The connection forwards to this object the calls that `HttpConnection` does.
-    """
+class HttpResponder(Responder):
+    """Reads the requests of one connection, and answers them one after another."""
 
     def __init__(
         self,
@@ -162,18 +161,6 @@ class HttpResponder:
         """Tell the running handler that the member stops; the next response tells the client."""
         if self._request is not None and self._request.on_drain is not None:
             self._request.on_drain()
-
-    @cached_property
-    def _on_loopback(self) -> bool:
-        address = self._connection.local_address
-        return ":" in address and Address.parse(address).here_only
-
-    def browser_refusal(
-        self, rules: http_rules.BrowserRules, request: HttpRequest, has_password: bool
-    ) -> str | None:
-        """Return why `rules` forbid `request`, or None."""
-        head, unprotected = request.head, self._on_loopback and not has_password
-        return rules.refusal(head.target, head.headers, trusts_loopback=unprotected)
 
     def take(self, data: bytes) -> None:
         """Handle bytes from the client."""
@@ -312,6 +299,7 @@ class HttpResponder:
                 log.error(REQUEST_FAILED, path=request.path, error=repr(error))
             elif connection.connected:  # a client may go at any time, as when it has all bytes
                 log.info("an HTTP response was cut off", path=request.path, reason=str(error))
+            drop_tracebacks(error)
             connection.abort()
         self._request = None
         connection.busy = False
@@ -356,31 +344,16 @@ class HttpResponder:
         return self._http.encode_head(response.status, headers, size)
 
 
-class HttpConnection(ClientConnection):
-    """The connection of a front end that speaks only HTTP; a subclass sets `responder`."""
+class HttpConnection(DelegatingConnection):
+    """The connection of a front end that speaks HTTP; a subclass sets `responder`."""
 
-    responder: HttpResponder
+    @cached_property
+    def _on_loopback(self) -> bool:
+        return ":" in self.local_address and Address.parse(self.local_address).here_only
 
-    def take(self, data: bytes) -> None:
-        self.responder.take(data)
-
-    def resume(self) -> bool:
-        return self.responder.resume()
-
-    def flush(self) -> None:
-        self.responder.flush()
-
-    def left(self) -> None:
-        self.responder.left()
-
-    def drain(self) -> None:
-        super().drain()
-        self.responder.drain()
-
-    @property
-    def has_open_work(self) -> bool:
-        return super().has_open_work or self.responder.has_open_work
-
-    @property
-    def unfinished(self) -> int:
-        return super().unfinished + self.responder.unfinished
+    def browser_refusal(
+        self, rules: http_rules.BrowserRules, request: HttpRequest, has_password: bool
+    ) -> str | None:
+        """Return why `rules` forbid `request`, or None."""
+        head, unprotected = request.head, self._on_loopback and not has_password
+        return rules.refusal(head.target, head.headers, trusts_loopback=unprotected)

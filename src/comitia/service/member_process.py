@@ -138,6 +138,7 @@ async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[]
     """
     stopped = stop_signal_event()
     collector.disable_full_collections()
+    collector.unlink_closed_transports()
     share_heap()
     create_privately()
     while not stopped.is_set():

@@ -35,7 +35,10 @@ class SlicedReads:
         result: asyncio.Future[T] = loop.create_future()
         self._running.append((steps, result))
         with closing(steps):  # a read that is cancelled releases its revision
-            return await result
+            try:
+                return await result
+            finally:
+                del result  # its exception refers to this frame
 
     def _run_slice(self) -> None:
         """Advance the reads in turn for `TURN_S`, and leave the rest to the loop's next pass."""
@@ -51,6 +54,7 @@ class SlicedReads:
                 result.set_result(stop.value)
             except Exception as error:  # noqa: BLE001 - `run` raises it
                 result.set_exception(error)
+                del result  # the exception refers to this frame
             if running and time.perf_counter() >= deadline_s:
                 mark("read.sliced")
                 asyncio.get_running_loop().call_soon(self._run_slice)

@@ -16,6 +16,7 @@ from __future__ import annotations
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 NEVER = 1 << 30
 """A threshold for the oldest generation that is never reached."""
@@ -27,13 +28,43 @@ def paused() -> Iterator[None]:
 
     Use it around code that creates many long-lived objects, such as imports.
     """
-    enabled = gc.isenabled()
-    gc.disable()
+    # If another thread has paused it, disabling it again could come after the end of that pause.
+    if enabled := gc.isenabled():
+        gc.disable()
     try:
         yield
     finally:
         if enabled:
             gc.enable()
+
+
+def drop_tracebacks(error: BaseException | None) -> None:
+    """Free the frames of an expected `error`, and of the errors that led to it.
+
+    An exception refers to every frame that it has passed.  That is a cycle if one of those frames
+    holds the exception, or a future or another object that holds it.
+    """
+    while error is not None:
+        error.__traceback__, error = None, error.__context__
+
+
+def unlink_closed_transports() -> None:
+    """Make asyncio's transports in this process drop their references to themselves at the end.
+
+    Depending on its version, Python leaves that cycle behind every connection, or behind a reset.
+    """
+    from asyncio import selector_events
+
+    kind: Any = getattr(selector_events, "_SelectorSocketTransport", None)
+    end = getattr(kind, "_call_connection_lost", None)
+    if end is None or end.__module__ == __name__:
+        return
+
+    def end_and_unlink(transport: Any, error: Exception | None) -> None:
+        end(transport, error)
+        transport._read_ready_cb = transport._write_ready = None
+
+    kind._call_connection_lost = end_and_unlink
 
 
 def disable_full_collections() -> None:

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 import h11
 import httptools
 
+from comitia.system.gc import drop_tracebacks
 from comitia.system.http_rules import HEAD_TOO_LARGE, MAX_HEAD_BYTES, malformed
 
 CONTINUE: Final = b"HTTP/1.1 100 \r\n\r\n"
@@ -127,6 +128,7 @@ class Http1Codec:
                 return self._read_head() if self._input else None
             return self._read_body() if self.request_phase is Phase.BODY else None
         except h11.RemoteProtocolError as error:
+            drop_tracebacks(error)
             raise self._invalid(error.error_status_hint, malformed(error)) from None
 
     def _invalid(self, status: int, message: str) -> InvalidRequest:

@@ -137,6 +137,11 @@ def _text(path: Path) -> str:
         return ""
 
 
+@cache
+def _c_library() -> ctypes.CDLL:
+    return ctypes.CDLL(None)
+
+
 def share_heap() -> None:
     """Give threads small stacks and one shared malloc arena; call this before any thread starts.
 
@@ -145,7 +150,7 @@ def share_heap() -> None:
     never reuse the memory that a restore has allocated.
     """
     threading.stack_size(STACK_BYTES)
-    if sys.platform == "linux" and (configure := getattr(ctypes.CDLL(None), "mallopt", None)):
+    if sys.platform == "linux" and (configure := getattr(_c_library(), "mallopt", None)):
         configure(_M_ARENA_MAX, 1)
 
 
@@ -155,6 +160,6 @@ def trim_heap() -> None:
     Log compaction frees entries all over the heap, and the C library would otherwise keep that
     memory.  Trimming takes 20 ms per 100 MB, so call this in a thread.
     """
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    trim = getattr(_c_library(), "malloc_trim", None)
     if trim is not None and seams.simulator is None:
         trim(0)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import gc
 import sys
 import traceback
 from types import FrameType
+
+from comitia.system import gc
 
 
 def stacks() -> dict[int, list[FrameType]]:
@@ -14,13 +15,8 @@ def stacks() -> dict[int, list[FrameType]]:
     Python 3.11 creates a frame object on demand, which can start a collection.  If a finalizer then
     lets that frame's thread return, Python reads freed memory.  So no collection may run meanwhile.
     """
-    if collects := gc.isenabled():
-        gc.disable()
-    try:
+    with gc.paused():
         return {
             thread: [frame for frame, _ in traceback.walk_stack(innermost)]
             for thread, innermost in sys._current_frames().items()
         }
-    finally:
-        if collects:
-            gc.enable()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
@@ -20,6 +19,7 @@ from comitia.check.report import (
 from comitia.check.search.deadlocks import ALL_END, DEADLOCK, has_infinite_run
 from comitia.check.search.liveness import find_fair_counterexample
 from comitia.check.state_space import Space, State, Violation
+from comitia.system import gc
 
 POLL_EVERY = 2048
 """The number of states expanded between two checks of the limits and updates of the progress."""
@@ -44,10 +44,9 @@ class Search(ABC):
         self._began = time.monotonic()
         self._memory = resident_bytes()
 
+    @gc.paused()  # there are no cycles to collect, and scanning millions of integers is slow
     def run(self) -> Report:
         """Search until every state was seen, a property is broken, or a limit is reached."""
-        collecting = gc.isenabled()
-        gc.disable()  # there are no cycles to collect, and scanning millions of integers is slow
         try:
             while True:
                 report = self.one_pass()
@@ -61,9 +60,6 @@ class Search(ABC):
         except KeyboardInterrupt:
             self.cut = "interrupted"
             return self.report(Outcome.CUT)
-        finally:
-            if collecting:
-                gc.enable()
 
     @abstractmethod
     def one_pass(self) -> Report:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from email.utils import formatdate
 from functools import lru_cache
@@ -15,6 +16,7 @@ from comitia.frontends.couchdb.server_api import VERSION
 from comitia.frontends.couchdb.settings import Settings
 from comitia.service.http import HttpConnection, HttpRequest, HttpResponder, HttpResponse
 from comitia.system import http_rules, time
+from comitia.system.gc import drop_tracebacks
 from comitia.wire.couchdb.errors import CouchError, bad_request, forbidden, too_large, unavailable
 
 if TYPE_CHECKING:
@@ -35,8 +37,12 @@ class CouchConnection(HttpConnection):
     def __init__(self, listener: CouchListener, service: Service) -> None:
         super().__init__(listener)
         self._listener, self._service = listener, service
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # Not earlier: after a failed TLS handshake, no `connection_lost` would free it.
         self.responder = HttpResponder(self, self._handle, _refusal, PIECE_BYTES, streams=True)
         self.responder.is_refusal = _is_refusal
+        super().connection_made(transport)
 
     async def _handle(self, request: HttpRequest) -> HttpResponse:
         listener, hub = self._listener, self._service.hub
@@ -45,6 +51,7 @@ class CouchConnection(HttpConnection):
         try:
             response = await self._answer(request, headers)
         except CouchError as error:
+            drop_tracebacks(error)
             response = reply(error.as_json(), error.status)
             if error.status == 401 and (challenge := _challenge(request, hub.last_settings)):
                 headers["WWW-Authenticate"] = challenge
@@ -60,7 +67,7 @@ class CouchConnection(HttpConnection):
         """Return the response, and add to the `headers` that even an error gets."""
         service, listener = self._service, self._listener
         has_password = listener.backend.guard.protected
-        if reason := self.responder.browser_refusal(http_rules.COUCHDB, request, has_password):
+        if reason := self.browser_refusal(http_rules.COUCHDB, request, has_password):
             raise forbidden(reason)
         if request.method == "OPTIONS" and "origin" in request.headers:
             return await self._preflight(request)

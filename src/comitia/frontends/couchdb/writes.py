@@ -17,6 +17,7 @@ from comitia.frontends.couchdb import user_databases, users
 from comitia.frontends.couchdb.call import Call
 from comitia.frontends.couchdb.hub import RulesChanged, database_key
 from comitia.system import random
+from comitia.system.gc import drop_tracebacks
 from comitia.wire.couchdb.documents import (
     DESIGN,
     LOCAL,
@@ -238,6 +239,7 @@ async def _check(
             try:
                 await _check_design(call, document, new_edits)
             except CouchError as error:
+                drop_tracebacks(error)
                 results[number] = error
                 continue
         document.validated_seq = verdict.seq

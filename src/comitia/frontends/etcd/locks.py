@@ -8,7 +8,6 @@ member's state.  It gets the lock only after a linearizable read has found its k
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable
 from typing import Any
 
@@ -24,6 +23,7 @@ from comitia.machines.etcd.range_query import ASCEND, DESCEND
 from comitia.machines.etcd.record_encoding import Record, is_deletion, key_of, mod_of, numbers_of
 from comitia.machines.etcd.transactions import CREATE, MOD
 from comitia.machines.varints import delimited, number
+from comitia.system.gc import drop_tracebacks
 from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
 
@@ -121,11 +121,13 @@ class LockService:
         write means that the client has retried, perhaps at another member, and the retry must keep
         its place in the queue.
         """
-        with contextlib.suppress(EtcdError):  # then the key ends with its lease
+        try:
             revision, created = await queueing
             if revision == created:
                 unchanged = {"target": MOD, "key": key, "mod_revision": revision}
                 await self._if(call, unchanged, {"request_delete_range": {"key": key}})
+        except EtcdError as error:  # then the key ends with its lease
+            drop_tracebacks(error)
 
     async def _wait(self, call: RpcCall, prefix: bytes, key: bytes, created: int) -> int:
         """Wait until the contender `key` holds the lock `prefix`; return the store's revision then.

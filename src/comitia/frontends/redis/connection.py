@@ -379,12 +379,11 @@ class RedisConnection(ClientState):
     def _submit_batch(self) -> None:
         """Check the next parsed commands one by one, and submit them to the backend as a batch."""
         batch = self._batch = CommandBatch()
-        batch.take(self, self._commands)
+        submitted = batch.take(self, self._commands)
         if batch.paused:
             self.busy = True
             self.server.pause.hold(self)
             return
-        submitted = batch.submitted
         if not submitted:
             self._write(batch.replies(()))
             return

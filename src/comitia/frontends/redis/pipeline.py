@@ -34,20 +34,20 @@ class CommandBatch:
     def __init__(self) -> None:
         # For each command: whether the client wants its reply, and the reply or the pending action.
         self._slots: deque[tuple[bool, Reply | BackendCommand]] = deque()
-        self.submitted: list[BackendCommand] = []
         self.paused = False
         """Whether the next command waits, because of CLIENT PAUSE."""
 
-    def take(self, connection: ClientState, commands: deque[list[bytes]]) -> None:
+    def take(self, connection: ClientState, commands: deque[list[bytes]]) -> list[BackendCommand]:
         """Move commands from the front of the queue `commands` into this batch.
 
         Stop at the first command that cannot run yet, for example because it has to wait for the
-        replies to earlier ones.
+        replies to earlier ones.  Return the commands that the backend must execute.
         """
+        submitted: list[BackendCommand] = []
         while commands and not connection.closing:
             answer = self._answer(connection, commands[0])
             if answer is None:
-                return
+                break
             args = commands.popleft()
             if connection.tracking is not None:
                 connection.server.tracking.sent(connection, args, answer[0])
@@ -55,12 +55,13 @@ class CommandBatch:
                 continue
             reply = answer[0]
             if isinstance(reply, BackendCommand):
-                self.submitted.append(reply)
+                submitted.append(reply)
             visible = not (connection.silent or connection.silent_once)
             connection.silent_once = False
             self._slots.append((visible, reply))
             if isinstance(reply, BackendCommand) and reply.last:
-                return
+                break
+        return submitted
 
     def _answer(self, connection: ClientState, args: list[bytes]) -> tuple[Action] | None:
         """Validate one Redis command, and choose whether to reject, answer or submit it.

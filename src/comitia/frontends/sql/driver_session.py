@@ -12,6 +12,8 @@ import msgspec
 from comitia.engine.sql.errors import failure
 from comitia.frontends.sql.stream import Stream
 from comitia.service.connection import BACKLOG, BUDGETED_BYTES
+from comitia.service.responder import Responder
+from comitia.system.gc import drop_tracebacks
 from comitia.wire import hrana
 from comitia.wire.hrana import MAX_FRAME, PROTOCOL_ERROR, UNAVAILABLE, HranaError, Response
 
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
 MAX_HELLO: Final = 64 << 10
 
 
-class DriverSession:
+class DriverSession(Responder):
     """The driver's protocol on one connection.
 
     A running request may call back, or be interrupted, so the session goes on reading while it
@@ -128,6 +130,7 @@ class DriverSession:
         except StopIteration as end:
             response = Response(end.value)
         except HranaError as error:
+            drop_tracebacks(error)  # `done` may hold it
             assert self._stream is not None
             counters = self._stream.counters
             response = Response(error=error.error, failed_row=error.row, counters=counters)
@@ -158,9 +161,6 @@ class DriverSession:
             response.error = failure("SQLITE_TOOBIG", "the results are too large to send").error
             frame = hrana.frame(response)
         self._connection.write(frame)
-
-    def flush(self) -> None:
-        """Do nothing: responses are written at once."""
 
     def drain(self) -> None:
         """Send the client to another member, unless it has open work.

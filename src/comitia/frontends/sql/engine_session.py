@@ -194,9 +194,9 @@ class EngineSession:
 
     async def take_turn(self, write: messages.Write | None = None) -> Any:
         """Return the result of `Writer.enqueue`, in such a way that `interrupt` ends the wait."""
-        waiter = self._waiter = self.writer.enqueue(write, self.options.timeout)
+        self._waiter = self.writer.enqueue(write, self.options.timeout)
         try:
-            return await waiter
+            return await self._waiter
         finally:
             self._waiter = None
 
@@ -213,4 +213,4 @@ class EngineSession:
         """End the session in the engine, if there is one."""
         if self._serial:
             self.tell(messages.CloseSession())
-        self._closed = True
+        self._closed, self._callback = True, None  # its owner refers to this session

@@ -40,19 +40,22 @@ _NOT_FOUND: Final = (
 )
 
 
-class HttpSession(HttpResponder):
+class HttpSession:
     """Answers the HTTP requests of one connection."""
 
     def __init__(self, connection: SqlConnection, listener: SqlListener) -> None:
-        super().__init__(connection, self._route, refusal, MAX_BODY)
         self._client, self._listener = connection, listener
         if self._listener.http_state is None:
             self._listener.http_state = HranaApi(self._listener)
         self._hrana: HranaApi = self._listener.http_state
 
+    def responder(self) -> HttpResponder:
+        """Return a responder that passes the connection's requests to this session."""
+        return HttpResponder(self._client, self._route, refusal, MAX_BODY)
+
     async def _route(self, request: HttpRequest) -> HttpResponse:
         has_password = self._listener.backend.guard.protected
-        if reason := self.browser_refusal(http_rules.SQL, request, has_password):
+        if reason := self._client.browser_refusal(http_rules.SQL, request, has_password):
             return refusal(403, reason)
         *prefix, api, endpoint = ["", "", *request.segments]
         if "upgrade" in request.headers and "sec-websocket-key" in request.headers:

@@ -10,10 +10,11 @@ import msgspec
 
 from comitia.engine.sql.machine import Sql
 from comitia.frontends.sql.background import SqlBackground
-from comitia.frontends.sql.connection import Session, SqlConnection
+from comitia.frontends.sql.connection import SqlConnection
 from comitia.frontends.sql.peer_channel import sqlite_version
 from comitia.service.auth import DatabaseRight
 from comitia.service.machine_backend import MachineBackend
+from comitia.service.responder import Responder
 from comitia.system.login_throttle import TooManyAttempts
 from comitia.system.operator_statistics import Summary
 
@@ -53,14 +54,14 @@ class SqlListener(SqlBackground[SqlConnection]):
     def connection(self) -> SqlConnection:
         return SqlConnection(self, self._open_session)
 
-    def _open_session(self, connection: SqlConnection, first_bytes: bytes) -> Session:
+    def _open_session(self, connection: SqlConnection, first_bytes: bytes) -> Responder:
         if first_bytes[0] == 0:  # a frame of the driver, and no method of HTTP
             from comitia.frontends.sql.driver_session import DriverSession
 
             return DriverSession(connection, self)
         from comitia.frontends.sql.http import HttpSession
 
-        return HttpSession(connection, self)
+        return HttpSession(connection, self).responder()
 
     def welcome(self, connection: SqlConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)

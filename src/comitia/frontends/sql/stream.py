@@ -16,6 +16,7 @@ from comitia.frontends.sql.engine_session import EngineSession
 from comitia.frontends.sql.file_import import FileImport
 from comitia.frontends.sql.peer_channel import own_free_space
 from comitia.frontends.sql.statements import StatementRunner
+from comitia.system.gc import drop_tracebacks
 from comitia.wire import hrana, sql_text
 from comitia.wire.hrana import OUTCOME_UNKNOWN, PROTOCOL_ERROR, UNAVAILABLE, HranaError
 
@@ -94,6 +95,7 @@ class Stream:
                 )
             return await self._handle(request)
         except HranaError as error:
+            drop_tracebacks(error)
             code = error.error.code
             if stopped := self._runner.closed and code == "SQLITE_INTERRUPT":
                 code = UNAVAILABLE  # the member is stopping, and another one can serve the request

@@ -99,6 +99,12 @@ class LockTable:
         """The sessions opened or renewed since `LockMachine.renewed` was called; None before that.
         """
 
+    def __del__(self) -> None:
+        """Break the cycles through the claims, for example when a snapshot replaces this table."""
+        for session in self.sessions.values():
+            for claim in session.claims.values():
+                del claim.session, claim.place
+
     def _grant(self, claims: Iterable[LockClaim]) -> None:
         """Grant all of `claims`, and give them the same new fencing token.
 
@@ -171,7 +177,7 @@ class LockTable:
             return False
         self.woken[name] = None
         self.expiry_votes.pop(name, None)
-        self._remove([session.claims[request] for request in sorted(session.claims)])
+        self._remove([session.claims.pop(request) for request in sorted(session.claims)])
         return True
 
     def count_expiry_vote(self, name: bytes, replica: int, epoch: int) -> int:

@@ -404,10 +404,10 @@ class AdminOperations:
         if self._stopping:
             raise TimeoutError
         token = next(self._tokens)
-        future = self._pending[token] = asyncio.get_running_loop().create_future()
+        self._pending[token] = asyncio.get_running_loop().create_future()
         try:
             self._host.request(make_request(token))
-            return await future
+            return await self._pending[token]
         finally:
             del self._pending[token]
 

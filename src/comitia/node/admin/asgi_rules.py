@@ -12,6 +12,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from comitia.node.admin.json_http import error_response
 from comitia.system import http_rules
+from comitia.system.gc import drop_tracebacks
 from comitia.system.http_rules import HEAD_TOO_LARGE, MAX_HEAD_BYTES, BrowserRules
 
 
@@ -54,6 +55,7 @@ class LimitedProtocol(H11Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_head_timer()
+        self._unset_keepalive_if_required()  # uvicorn keeps that timer after a reset
         super().connection_lost(exc)
 
     def handle_events(self) -> None:
@@ -72,6 +74,7 @@ class LimitedProtocol(H11Protocol):
     def send_400_response(self, msg: str) -> None:
         """Answer with the status and the cause of the parser's error, which uvicorn is handling."""
         error = sys.exception()
+        drop_tracebacks(error)
         status = error.error_status_hint if isinstance(error, h11.RemoteProtocolError) else 400
         if self.conn.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             reason = HEAD_TOO_LARGE if status == 431 else http_rules.malformed(error or msg)

@@ -53,6 +53,7 @@ from comitia.node.transport.relay_connections import RelayConnections
 from comitia.system import http_rules, time
 from comitia.system.addresses import Address
 from comitia.system.fork import compute_in_fork
+from comitia.system.gc import drop_tracebacks
 from comitia.system.http_authorization import parse_authorization
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
@@ -619,8 +620,10 @@ class AdminApi:
         try:
             details = await asyncio.wait_for(perform(body), OPERATION_S)
         except (msgspec.MsgspecError, ValueError) as error:
+            drop_tracebacks(error)
             return error_response(400, str(error))
         except OperationRefused as error:
+            drop_tracebacks(error)
             return error_response(
                 409, str(error), leader=self._host.view.leader, remedies=error.remedies
             )

@@ -17,6 +17,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
+from comitia.system.gc import drop_tracebacks
 from comitia.system.logging import Logger
 
 HANDSHAKE_TIMEOUT_S: Final = 30.0
@@ -111,6 +112,7 @@ class TlsListener:
                 ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S,
             )
         except (OSError, TimeoutError) as error:  # this includes errors of TLS
+            drop_tracebacks(error)
             log.debug("not encrypted", reason=str(error))
 
     async def _should_use_tls(self, connection: socket.socket) -> bool:

@@ -16,6 +16,7 @@ from threading import Thread  # noqa: TID251 - the simulator's seam comes before
 from typing import Any, TypeAlias, TypeVar
 
 from comitia.system import seams
+from comitia.system.gc import drop_tracebacks
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
@@ -45,6 +46,15 @@ class Dialer:
         """
         if seams.simulator is not None:
             return await seams.simulator.connect(protocol, host, port)
+        try:
+            return await self._open(protocol, host, port, tls)
+        except (OSError, ValueError) as error:
+            drop_tracebacks(error)
+            raise
+
+    async def _open(
+        self, protocol: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None
+    ) -> tuple[asyncio.Transport, P]:
         sock = await self.connect(host, port)
         try:
             return await asyncio.get_running_loop().create_connection(

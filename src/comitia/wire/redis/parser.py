@@ -125,7 +125,7 @@ class RequestParser:
                 if command:
                     commands.append(command)
         except ProtocolError as error:
-            self.error = error
+            self.error = error.with_traceback(None)  # its frames refer to this parser
         return commands
 
 

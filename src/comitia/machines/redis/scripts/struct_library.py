@@ -216,16 +216,16 @@ def unpack(form: Any, data: Any, start: Any = 1) -> Any:
     at = 0 if start is None else whole(_numeric([start], 0, "unpack", 3)) - 1
     if at == -1:
         raise BadArgument("bad argument #3 to 'unpack' (offset must be 1 or greater)")
-    too_short = BadArgument("bad argument #2 to 'unpack' (data string too short)")
+    too_short = "bad argument #2 to 'unpack' (data string too short)"
     if at < 0:
-        raise too_short
+        raise BadArgument(too_short)
     reader = FormatParser(form, "unpack")
     found: list[Any] = []
     while (item := reader.next()) is not None:
         letter, size = item
         at += reader.gap(at, letter, size)
         if at + size > len(data):
-            raise too_short
+            raise BadArgument(too_short)
         if letter == "s":
             end = data.find(b"\0", at)
             if end < 0:
@@ -238,7 +238,7 @@ def unpack(form: Any, data: Any, start: Any = 1) -> Any:
                     raise BadArgument("format 'c0' needs a previous size")
                 size = int(found.pop())
                 if not 0 <= size <= len(data) - at:
-                    raise too_short
+                    raise BadArgument(too_short)
             found.append(data[at : at + size])
         elif letter in "fd":
             mark = "<" if reader.order == "little" else ">"
