@@ -101,6 +101,22 @@ def test_what_is_no_history_is_refused_with_the_place(text: str, why: str) -> No
         read(text)
 
 
+@pytest.mark.parametrize("value", ["##Foo", "##-", "{:a}"])
+def test_an_invalid_value_of_edn_is_refused_with_its_line(value: str) -> None:
+    event = "{:process 1, :type :invoke, :f :write, :value %s}\n"
+    with pytest.raises(HistoryError, match=r"^line 2: "):
+        read(event % "##Inf" + event % value)
+
+
+@pytest.mark.parametrize(
+    "kind", ["{}", "9" * 5000, "[" * 5000 + "]" * 5000], ids=["map", "long", "deep"]
+)
+def test_an_absurd_value_is_refused_with_its_place(kind: str) -> None:
+    event = '{"process": 1, "type": %s, "f": "read"}\n'
+    with pytest.raises(HistoryError, match=r"^(after line 1|line 2): "):
+        read(event % '"invoke"' + event % kind)
+
+
 def test_json_lines_come_back_as_they_were_written() -> None:
     noted = [
         Event("invoke", "a", "cas", (1, 2), "k", 5),

@@ -71,7 +71,10 @@ def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
         elif token in ")]}":
             if _CLOSE.get(opened) != token:
                 raise HistoryError(f"line {line_of(text, found.end())}: unexpected {token}")
-            value = None if streams else _collection(opened, inside)
+            try:
+                value = None if streams else _collection(opened, inside)
+            except HistoryError as error:
+                raise HistoryError(f"line {line_of(text, found.end())}: {error}") from None
             passed, (opened, inside) = streams, stack.pop()
             streams = not stack or (depth == len(stack) == 1 and opened in _SEQUENCES)
             if passed:
@@ -85,7 +88,10 @@ def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
         else:
             if token in ('"', "\\"):
                 raise TruncatedError("the text ends inside a string")
-            value = _scalar(token)
+            try:
+                value = _scalar(token)
+            except ValueError:  # `##` before anything but a number, Inf or NaN
+                raise _syntax_error(text, found.start(1)) from None
             if token[0] == ":":
                 known[token] = value
         if inside and inside[-1] is _DISCARD and value is not _DISCARD:

@@ -101,6 +101,12 @@ def collect_events(text: str, entries: Iterable[tuple[int, Any]], *, echoes: boo
         if not found.events or len(_NAMES_TYPE.findall(text, reached)) > 1:
             raise HistoryError(f"after line {line_of(text, reached)}: {error}") from error
         found.notes.append("the end is cut off: judged without the last line")
+    except HistoryError:
+        raise
+    except (RecursionError, ValueError) as error:  # Python limits nesting, and a number's digits
+        why = "a value is nested too deeply" if isinstance(error, RecursionError) else error
+        where = f"after line {line_of(text, reached)}" if reached else "in the first event"
+        raise HistoryError(f"{where}: {why}") from error
     return found
 
 
@@ -154,7 +160,8 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
         raise HistoryError(f"line {line_of(text, place)}: no event: {str(entry)[:60]}")
     if "type" not in entry:
         entry = {str(name).lower(): value for name, value in entry.items()}
-    kind = _TYPES.get(spelled := entry.get("type"))
+    spelled = entry.get("type")
+    kind = _TYPES.get(spelled) if isinstance(spelled, str) else None
     if kind is None:
         kind = str(spelled).strip(": ").lower()
     if kind not in TYPES:
