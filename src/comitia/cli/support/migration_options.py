@@ -18,6 +18,7 @@ from comitia.cli.support.node_options import (
     endpoint_option,
 )
 from comitia.cli.support.progress import progress_bar
+from comitia.clients.untrusted import printable
 from comitia.ops.migrate.interface import ClusterEndpoints
 from comitia.ops.migrate.report import InvalidLocation, MigrationError, MigrationReport, OnProgress
 from comitia.system.signals import stopping_like_ctrl_c
@@ -122,7 +123,8 @@ def showing(report: MigrationReport, output: str) -> Iterator[OnProgress]:
         raise click.UsageError(str(error)) from error
     except MigrationError as error:
         begun = f"\n{report}; {again}" if report.counts["copied"] else ""
-        raise click.ClickException(f"{error}{begun}") from error
+        lines = f"{error}{begun}".split("\n")
+        raise click.ClickException("\n".join(map(printable, lines))) from error
     except KeyboardInterrupt:
         click.echo(f"stopped; {report}; {again}" if report.copying else "stopped", err=True)
         sys.exit(130)
@@ -131,6 +133,6 @@ def showing(report: MigrationReport, output: str) -> Iterator[OnProgress]:
     else:
         click.echo("\n".join(report.count_lines()))
         for line in report.problem_lines():
-            click.echo(line, err=report.copying)
+            click.echo(printable(line), err=report.copying)
     if report.failed:
         sys.exit(1)

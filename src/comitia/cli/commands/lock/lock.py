@@ -75,12 +75,15 @@ def status(nodes: tuple[str, ...], url: str, output: str) -> None:
     from rich.console import Console
     from rich.table import Table
 
+    from comitia.clients.untrusted import printable
+
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for name in ("KIND", "NAME", "TOKEN", "HELD BY", "VALUE", "WAITING"):
         table.add_column(name)
     for place in places:
         waiting = str(place.waiting or "-")
         for token, value, title in place.holders or [(0, "", "-")]:
-            table.add_row(place.kind, place.name, str(token or "-"), title, value, waiting)
+            cells = place.kind, place.name, str(token or "-"), title, value, waiting
+            table.add_row(*map(printable, cells))
             waiting = ""
-    Console(highlight=False, markup=False).print(table)
+    Console(highlight=False, markup=False, emoji=False).print(table)

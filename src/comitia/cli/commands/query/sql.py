@@ -40,6 +40,7 @@ def command(
     may not have happened.
     """
     import comitia.sqlite
+    from comitia.cli.support.sql_output import printable
     from comitia.cli.support.sql_shell import Shell
 
     check_named_once("url")
@@ -56,8 +57,8 @@ def command(
     except comitia.sqlite.OutcomeUnknown as error:
         click.echo(f"Error: {error}", err=True)
         sys.exit(3)
-    except (comitia.sqlite.Error, UnicodeError) as error:
-        raise click.ClickException(str(error)) from error
+    except (comitia.sqlite.Error, UnicodeError) as error:  # a trigger may have chosen the text
+        raise click.ClickException(printable(str(error))) from error
 
 
 def _standard_input() -> str:
