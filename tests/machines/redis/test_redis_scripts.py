@@ -16,9 +16,9 @@ import msgspec
 import pytest
 
 from comitia.machines.cluster_state import LEVEL
-from comitia.machines.redis import Redis
+from comitia.machines.redis import DATA, Redis
 from comitia.machines.redis.command_spec import TOO_NEW
-from comitia.machines.redis.scripts import engine
+from comitia.machines.redis.scripts import engine, script_cache
 from comitia.machines.reply import Failure, Reply, pack_replies, unpack_replies
 from comitia.wire.redis.encoder import ENCODERS
 
@@ -525,3 +525,42 @@ def test_an_engine_from_before_level_6_answers_like_a_new_one() -> None:
     call(machines[0], "LEVEL", 6)
     raised, new = (call(machine, "AS", "app", "EVAL", script, 0) for machine in machines)
     assert raised == new and "access" in new.text
+
+
+def large_script(number: int) -> str:
+    return f"return #'{number}{'x' * 100_000}'"
+
+
+@pytest.mark.parametrize(
+    "script", ["for i = 1, 2e6 do end return 100000", "return #redis.call('GET', 'k')"]
+)
+def test_what_one_member_has_compiled_takes_no_memory_from_a_script(monkeypatch, script) -> None:
+    monkeypatch.setattr(engine, "MEMORY", 2 << 20)
+    members = Redis(LEVEL), Redis(LEVEL)
+    for number in range(25):
+        members[0].read([[b"EVAL_RO", large_script(number).encode(), b"0"]])
+    for member in members:
+        call(member, "SET", "k", bytes(100_000))
+        assert run(member, script) == 100_000
+
+
+def test_the_cache_of_compiled_scripts_is_bounded_in_bytes(monkeypatch) -> None:
+    monkeypatch.setattr(engine, "COMPILED_BYTES", 300_000, raising=False)
+    lua = engine.LuaEngine(DATA, None, LEVEL)
+    for number in range(30):
+        lua.script(b"%d" % number, large_script(number).encode())
+    lua._lua.gccollect()
+    assert lua._lua.get_memory_used() < 1_500_000
+
+
+@pytest.mark.parametrize(("level", "known"), [(6, [1, 1, 1]), (7, [1, 0, 1])])
+def test_large_scripts_of_eval_evict_others_from_level_7_on(monkeypatch, level, known) -> None:
+    monkeypatch.setattr(script_cache, "EVALUATED_BYTES", 250_000, raising=False)
+    machine, restored = Redis(level), Redis(level)
+    for number in (0, 1, 0):
+        run(machine, large_script(number))
+    restored.restore(machine.snapshot())
+    names = [sha1(large_script(number).encode()).hexdigest() for number in range(3)]
+    for member in (machine, restored):
+        run(member, large_script(2))
+        assert call(member, "SCRIPT", "EXISTS", *names) == known

@@ -74,7 +74,7 @@ class LocalScriptCache:
         texts, name = self._db.databases.scripts, args[0].upper()
         if name not in _BY_NAME:
             if name == b"EVAL":
-                texts.add(name_of(args[1]), args[1])
+                texts.add(name_of(args[1]), args[1], LEVEL)
             return args
         text = texts.use(args[1].lower())
         return None if text is None else [_BY_NAME[name], text, *args[2:]]

@@ -81,7 +81,7 @@ def eval_(db: Keyspace, args: Args) -> Reply:
     """EVAL script numkeys [key ...] [arg ...]"""
     name = name_of(args[1])
     reply = _evaluate(db, args, name, args[1])
-    db.databases.scripts.add(name, args[1])
+    db.databases.scripts.add(name, args[1], db.databases.cluster.level)
     return reply
 
 

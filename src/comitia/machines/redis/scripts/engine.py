@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from pkgutil import get_data
 from typing import Any, NamedTuple
 
+from comitia.machines.bounded_cache import BoundedCache
 from comitia.machines.exactly_once import MAX_KEPT, NOT_BUILT
 from comitia.machines.memory_check import require_memory
 from comitia.machines.redis.acl import AclUser, check_permission
@@ -80,7 +81,8 @@ FEW = 200
 SMALL = 1 << 16
 """Replies shorter than this, in bytes, are passed to Lua without checking its memory."""
 COMPILED = 2000
-"""The capacity of the cache of compiled scripts."""
+COMPILED_BYTES = 8 << 20
+"""The capacity of the cache of compiled scripts: their number, and the size of their texts."""
 
 NO_ARGUMENTS = b"ERR Please specify at least one argument for this redis lib call", REFUSED
 NO_STRINGS = b"ERR Lua redis lib command arguments must be strings or integers", REFUSED
@@ -149,7 +151,7 @@ class LuaEngine:
         self._memory_full = False
         self._version = 2
         self._random: int | None = None
-        self._scripts: dict[bytes, CompiledScript] = {}
+        self._scripts = BoundedCache[bytes, CompiledScript](COMPILED, COMPILED_BYTES)
         self._emitted: list[Any] = []
         self._host_error: BaseException | None = None
         self._results = ReplyBudget()
@@ -201,7 +203,10 @@ class LuaEngine:
         Lua instructions as a call of `collectgarbage` would.  Those instructions count towards a
         script's limit, and all versions of Comitia must count alike.
         """
-        return int(self._lua.get_memory_used(total=True)) / 1024
+        used = int(self._lua.get_memory_used(total=True))
+        if used > MEMORY:  # each member has cached other scripts, so they must not count
+            self._scripts.clear()
+        return used / 1024
 
     def _load(self, name: str) -> Any:
         """Compile one of this package's Lua files into a function."""
@@ -237,15 +242,14 @@ class LuaEngine:
             if isinstance(function, tuple):
                 why = text_of(function[1])
                 raise CommandError(Failure(f"ERR Error compiling script (new function): {why}"))
-            if len(self._scripts) >= COMPILED:
-                self._scripts.clear()
-            script = self._scripts[name] = CompiledScript(
+            script = CompiledScript(
                 name,
                 function,
                 None if flags is None else "no-writes" in flags,
                 flags is not None and "allow-oom" in flags,
                 release_calls(text) if flags is None else None,
             )
+            self._scripts.put(name, script, len(text))
         return script
 
     def run(
@@ -433,6 +437,7 @@ class LuaEngine:
         if self._budget < 0:
             return TOO_LONG, STOPPED
         if self._lua.get_memory_used() + size > MEMORY:
+            self._scripts.clear()  # as in `_kilobytes`
             self._lua.gccollect()
             if self._lua.get_memory_used() + size > MEMORY:
                 return TOO_LARGE, STOPPED

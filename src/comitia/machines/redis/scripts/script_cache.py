@@ -16,6 +16,8 @@ from comitia.machines.redis.scripts.libraries import LibraryRegistry
 
 EVALUATED = 500
 """The number of scripts from EVAL that are kept."""
+SIZE_LEVEL, EVALUATED_BYTES = 7, 64 << 20
+"""From this feature level on, their texts have at most this size in all."""
 
 
 class ScriptCache:
@@ -42,15 +44,17 @@ class ScriptCache:
         self._evaluated.pop(name, None)
         self._loaded[name] = text
 
-    def add(self, name: bytes, text: bytes) -> None:
+    def add(self, name: bytes, text: bytes, level: int = 0) -> None:
         """Cache the script `text`, sent by EVAL, under its SHA-1 `name`.
 
-        If too many EVAL scripts are cached, the least recently used one is evicted.
+        The least recently used EVAL scripts make room for it, by the rules of the feature `level`.
         """
         if self.use(name) is None:
-            if len(self._evaluated) >= EVALUATED:
-                del self._evaluated[next(iter(self._evaluated))]
-            self._evaluated[name] = text
+            texts = self._evaluated
+            size = sum(map(len, texts.values()), len(text)) if level >= SIZE_LEVEL else 0
+            while texts and (len(texts) >= EVALUATED or size > EVALUATED_BYTES):
+                size -= len(texts.pop(next(iter(texts))))
+            texts[name] = text
 
     def use(self, name: bytes) -> bytes | None:
         """Return the source code of the script whose SHA-1 is `name`; None if it is not cached.
