@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from collections import deque
 from collections.abc import Callable, Sequence
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
+import msgspec
 import pytest
 
-from comitia.frontends.redis.leaderless_commands import GRACE_MS, CasPaxosRegisters, redis_cell
+from comitia.frontends.redis.leaderless_commands import (
+    GRACE_MS,
+    CasPaxosRegisters,
+    Cell,
+    redis_cell,
+)
 from comitia.frontends.redis.leaderless_scripts import UNDECLARED_KEY
+from comitia.kernel import Table
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
 from comitia.machines.redis.command_spec import TOO_NEW
@@ -19,6 +28,7 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.node.flow_control import FlowControl
 from comitia.protocols.caspaxos import PROTOCOL
 from comitia.protocols.caspaxos.messages import Change, Register, State
+from comitia.protocols.caspaxos.node import CasPaxos
 from comitia.service.backend import NO_MEMBER
 from comitia.service.leaderless_backend import (
     COMMANDS_PER_TURN,
@@ -301,3 +311,18 @@ def test_a_script_uses_the_register_that_it_names_and_no_other(host: Registry) -
 def test_the_feature_level_is_known_while_the_member_is_still_loading() -> None:
     registers = CasPaxosRegisters()
     assert LeaderlessBackend(registers).usable == registers.supported_level
+
+
+def test_replaced_and_deleted_deadlines_take_no_memory() -> None:
+    commands = CasPaxosRegisters()
+    node = Mock(CasPaxos, id=1, system=Mock(members=(1,)), registers=Table())
+    tracemalloc.start()
+    try:
+        for deadline_ms in range(1, 301):
+            register = Register(state=State(msgspec.msgpack.encode(Cell(b"", deadline_ms))))
+            node.registers = Table({bytes(10_000): register, b"%10000d" % deadline_ms: register})
+            assert commands.expired(node, 0, 10) == []
+        assert tracemalloc.get_traced_memory()[0] < 1_000_000
+    finally:
+        tracemalloc.stop()
+    assert [len(commands.expired(node, now_ms, 10)) for now_ms in (299, 300, 301)] == [0, 2, 0]

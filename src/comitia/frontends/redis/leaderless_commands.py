@@ -11,11 +11,11 @@ but the values that they may leave in a register, which any member must be able 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from heapq import heappop, heappush
 from typing import Any
 from zlib import crc32
 
 import msgspec
+from sortedcontainers import SortedList
 
 from comitia.frontends.redis.leaderless_scripts import SCRIPTS, LocalScriptCache, SingleKeyEngine
 from comitia.kernel import Node, Request, Table
@@ -163,7 +163,8 @@ class CasPaxosRegisters:
 
     def __init__(self) -> None:
         self._seen: Table[bytes, Register] = Table()
-        self._deadlines: list[tuple[int, int, bytes]] = []  # a heap: when to check, deadline, key
+        self._check_ms: dict[bytes, int] = {}  # when this member checks each key that expires
+        self._checks: SortedList[tuple[int, bytes]] = SortedList()  # the same, by time
         self._scripts = LocalScriptCache()
         self.level = 0
         """The highest feature level that the registers are known to use."""
@@ -178,10 +179,13 @@ class CasPaxosRegisters:
         Executing them deletes these keys, because any command deletes what has expired at its key.
         """
         assert isinstance(node, CasPaxos)
-        _, new = node.registers.difference(self._seen)
+        gone, new = node.registers.difference(self._seen)
         self._seen = node.registers
         members = node.system.members
+        for key in gone:
+            self._cancel_check(key)
         for key, register in new:
+            self._cancel_check(key)
             if not key:
                 continue  # this register holds the members, and no cell
             if (value := register.state.value) is not None and self.level < LEVEL:
@@ -189,13 +193,18 @@ class CasPaxosRegisters:
             if deadline_ms := _deadline(register):
                 place = members.index(node.id) if node.id in members else 0
                 turn = (crc32(key) + place) % len(members)
-                heappush(self._deadlines, (deadline_ms + turn * GRACE_MS, deadline_ms, key))
+                check_ms = self._check_ms[key] = deadline_ms + turn * GRACE_MS
+                self._checks.add((check_ms, key))
         commands: list[Command] = []
-        while self._deadlines and self._deadlines[0][0] <= now_ms and len(commands) < most:
-            _, deadline_ms, key = heappop(self._deadlines)
-            if _deadline(node.registers.get(key)) == deadline_ms:  # otherwise it was written since
-                commands.append([b"GET", key])
+        while self._checks and self._checks[0][0] <= now_ms and len(commands) < most:
+            _, key = self._checks[0]
+            self._cancel_check(key)
+            commands.append([b"GET", key])
         return commands
+
+    def _cancel_check(self, key: bytes) -> None:
+        if (check_ms := self._check_ms.pop(key, None)) is not None:
+            self._checks.remove((check_ms, key))
 
     def request(self, token: int, args: Command, now_ms: int, level: int = 0) -> Request | Reply:
         """Translate the Redis command `args` into a CASPaxos request on its key's register.
@@ -228,9 +237,9 @@ class CasPaxosRegisters:
         return too_new(why_held(EXPIRING_FIELDS_LEVEL)) if reply is TOO_NEW else reply
 
 
-def _deadline(register: Register | None) -> int:
+def _deadline(register: Register) -> int:
     """Return when the key of `register`, or the first of its fields, expires; 0 means never."""
-    if register is None or register.state.value is None:
+    if register.state.value is None:
         return 0
     cell = _cell(register.state.value)
     return min(filter(None, (cell.deadline_ms, _first_field_deadline_in(cell))), default=0)
