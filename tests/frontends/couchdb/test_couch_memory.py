@@ -10,6 +10,7 @@ from comitia.engine.couchdb.machine import CouchDb
 from comitia.engine.couchdb.read_budget import ReadBudget
 from comitia.engine.messages import Start
 from comitia.engine.worker import Engine
+from comitia.frontends.couchdb import hub
 from comitia.wire.couchdb.errors import CouchError
 
 
@@ -50,3 +51,16 @@ def test_an_engine_beyond_its_limit_stops(tmp_path, monkeypatch, share, failures
     engine.check_memory()
     engine.close()
     assert ["exceeded its 5 MiB" in each.reason for each in sent] == [True] * failures
+
+
+@pytest.mark.slow
+def test_the_rules_of_deleted_databases_do_not_fill_the_member(tmp_path, monkeypatch):
+    monkeypatch.setattr(hub, "CACHED_RULES_BYTES", 25_000, raising=False)
+    with couch_cluster(tmp_path) as cluster:
+        server, names = cluster.client(), [f"db{number}" for number in range(6)]
+        for name in names:
+            server.ok("PUT", f"/{name}")
+            server.ok("PUT", f"/{name}/_security", {"members": {"names": ["x" * 10_000]}})
+            server.ok("DELETE", f"/{name}")
+        cache = cluster.listener()._service.hub._cache
+        assert [name for name in names if cache.get(hub.database_key(name))] == names[-2:]

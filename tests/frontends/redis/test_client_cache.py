@@ -178,6 +178,17 @@ def test_who_keeps_copies_is_disconnected_when_its_member_may_be_behind(
     assert reader.socket.recv(100) == b""
 
 
+def test_long_keys_fill_the_table_sooner(connect: Callable[[], Peer], monkeypatch) -> None:
+    monkeypatch.setattr(client_cache, "MAX_TRACKED", 10)
+    reader = connect()
+    for command in (b"HELLO 3", b"CLIENT TRACKING ON", b"CONFIG SET tracking-table-max-keys 10"):
+        reader.call(command + b"\r\n")
+    reader.socket.sendall(b"MGET %b %b c\r\nPING\r\n" % (b"a" * 1000, b"b" * 1000))
+    told = reader.reply() + reader.reply() + reader.reply()
+    assert b"invalidate" in told and b"a" * 1000 in told
+    assert b"tracking_total_keys:2\r\n" in reader.call(b"INFO stats\r\n")
+
+
 def test_too_many_copies_are_not_kept(connect: Callable[[], Peer]) -> None:
     reader = connect()
     reader.call(b"HELLO 3\r\n")

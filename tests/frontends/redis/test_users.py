@@ -127,6 +127,22 @@ def test_a_user_does_what_its_rules_say_and_nothing_else(client: Connect) -> Non
     assert b"acl|setuser" in (newest if isinstance(newest, list) else newest.values())
 
 
+def test_the_log_of_refusals_shortens_long_names(client: Connect) -> None:
+    with pytest.raises(redis.AuthenticationError):
+        client().execute_command("AUTH", "u" * 50_000, "wrong")
+    assert 4000 < len(str(client().execute_command("ACL", "LOG", 1))) < 5000
+
+
+def test_connections_of_a_user_that_is_off_go_on_until_they_are_killed(client: Connect) -> None:
+    admin = client()
+    admin.execute_command("ACL", "SETUSER", "bob", "on", ">pw", "~*", "+@all")
+    bob = client("bob", "pw")
+    assert bob.set("k", 1)
+    admin.execute_command("ACL", "SETUSER", "bob", "off")
+    assert bob.set("k", 2)
+    assert admin.client_kill_filter(user="bob") == 1
+
+
 def test_a_user_that_is_off_cannot_log_in(client: Connect) -> None:
     for password in (">pw", "nopass"):
         client().execute_command("ACL", "SETUSER", "bob", "off", password, "~*", "+@all")

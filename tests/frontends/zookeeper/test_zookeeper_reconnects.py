@@ -143,3 +143,11 @@ def test_a_cluster_restored_from_a_backup_ends_the_sessions_of_before(
 def test_a_wrong_password_takes_no_session(alone: Alone, client: Raw) -> None:
     assert Raw(alone.port, session=client.session, password=bytes(16)).session == 0
     client.do(sync())
+
+
+def test_long_paths_shorten_the_history_and_it_knows_where_it_begins() -> None:
+    history, path = missed_events.ChangeHistory(0), bytes(1 << 20)
+    for zxid in range(1, 101):
+        history.extend([(zxid, CREATED, path, b""), (zxid, CREATED, b"/short", b"")])
+    assert [each[0] for each in history.since(0)] == sorted([*range(85, 101)] * 2)
+    assert history.reaches(84) and not history.reaches(83)

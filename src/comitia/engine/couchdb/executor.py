@@ -161,6 +161,7 @@ class CouchExecutor(Executor):
             case m.Drop(db):
                 sql("UPDATE dbs SET name = NULL, compacted = NULL WHERE db = ?", (db,))
                 self.database.publish(db)
+                self._reader.sandboxes.log.forget_database(db)
                 self._unvalidated.discard(db)
             case m.Alter(db, security, revs_limit):
                 sql(

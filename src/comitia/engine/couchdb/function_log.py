@@ -88,3 +88,8 @@ class FunctionLog:
         """Count anew, because the design document has changed."""
         with self._lock:
             self._counts.pop((db, design), None)
+
+    def forget_database(self, db: int) -> None:
+        """Drop the counts of a deleted database."""
+        with self._lock:
+            self._counts = {key: each for key, each in self._counts.items() if key[0] != db}

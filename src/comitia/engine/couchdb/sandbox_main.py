@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import resource
 import signal
 import sys
@@ -72,6 +73,7 @@ def _memory_for(task: Task) -> Iterator[None]:
         return
     if resident_bytes(os.getpid()) > PROCESS_BYTES // 2:  # other functions have kept that
         javascript.forget_functions()
+        re.purge()  # the patterns of `$regex`
         trim_heap()
     soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
     sizes = [0, *map(len, task.calls)]

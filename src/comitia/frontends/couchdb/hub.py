@@ -18,6 +18,7 @@ from comitia.engine.couchdb import messages as m
 from comitia.engine.couchdb.machine import FILE, RULES_CHANGED, CouchDb
 from comitia.frontends.couchdb.index_queries import IndexQueries
 from comitia.frontends.couchdb.settings import Settings
+from comitia.machines.bounded_cache import BoundedCache
 from comitia.service.engine_backend import EngineBackend
 from comitia.service.http import HttpRequest, HttpResponse, gathered
 from comitia.service.machine_backend import MachineBackend
@@ -32,6 +33,7 @@ T = TypeVar("T")
 
 SETTINGS_KEY: Final = b""
 CACHED_RULES: Final = 10_000
+CACHED_RULES_BYTES: Final = 8 << 20
 SWEEP_S: Final = 3600
 """How often a member that has had a request looks for abandoned uploads and unfinished sweeps."""
 FULL_SWEEP_S: Final = 30
@@ -88,7 +90,7 @@ class Hub:
         self.last_settings = Settings()
         """The settings that were read last; errors need their CORS headers without a quorum."""
         self.index_queries = IndexQueries(self)
-        self._cache: dict[bytes, tuple[int, Any]] = {}
+        self._cache = BoundedCache[bytes, tuple[int, Any]](CACHED_RULES, CACHED_RULES_BYTES)
         self._shared: dict[tuple[int, bytes], asyncio.Task[Any]] = {}
         self._sweeper: asyncio.Task[None] | None = None
         self._sweep_due = asyncio.Event()
@@ -238,9 +240,9 @@ class Hub:
         """
         version = sum(map(self.machine.version, keys))
         if (cached := self._cache.get(keys[0])) is None or cached[0] != version:
-            cached = self._cache[keys[0]] = version, make(await self.ask(read), version)
-            if len(self._cache) > CACHED_RULES:
-                del self._cache[next(iter(self._cache))]
+            answer = await self.ask(read)
+            cached = version, make(answer, version)
+            self._cache.put(keys[0], cached, len(keys[0]) + len(encode(answer)))
         rules: T = cached[1]
         return rules
 

@@ -36,6 +36,8 @@ INVALIDATE = b"__redis__:invalidate"
 """The channel of invalidations for clients that use RESP2."""
 MAX_TRACKED = 1_000_000
 """The default limit on tracked pairs of key and client."""
+MEAN_KEY_BYTES = 128
+"""Times the limit, or its default if that is higher, this gives the bytes of all tracked keys."""
 CHECK_S = 0.5
 """How often this member checks that the cluster still answers it."""
 MAX_UNCONFIRMED_S = 3.0
@@ -130,6 +132,7 @@ class TrackingTable:
         """The limit on `items`; 0 means no limit."""
         self.items = 0
         """The number of tracked pairs of key and client."""
+        self._key_bytes = 0  # of all keys in `_readers`
         self._clients: dict[int, TrackingOptions] = {}  # by client ID
         # The tracking clients that have a read in flight.
         self._reading: dict[int, TrackingOptions] = {}
@@ -230,6 +233,7 @@ class TrackingTable:
         before = self._readers.get(key)
         if before is None:
             self._readers[key] = reader
+            self._key_bytes += len(key)
         elif isinstance(before, set):
             self.items -= reader in before
             before.add(reader)
@@ -246,18 +250,20 @@ class TrackingTable:
             return ()
         found = sorted(readers) if isinstance(readers, set) else (readers,)
         self.items -= len(found)
+        self._key_bytes -= len(key)
         return found
 
     def _forget_all(self) -> None:
         self._readers.clear()
-        self.items = 0
+        self.items = self._key_bytes = 0
 
     def limit(self) -> None:
         """Shrink the table of tracked keys to its maximum size, dropping the oldest keys first.
 
         The clients that cache a dropped key get an invalidation for it.
         """
-        while self.items > self.most > 0:
+        max_bytes = max(self.most, MAX_TRACKED) * MEAN_KEY_BYTES
+        while self.most > 0 and (self.items > self.most or self._key_bytes > max_bytes):
             key = next(iter(self._readers))
             for reader in self._forget(key):
                 self._invalidate(reader, [key])

@@ -39,6 +39,8 @@ from comitia.wire.zookeeper.sasl import keys_of
 
 ACL_LOG_LENGTH = 128
 """The number of refusals kept for ACL LOG."""
+ACL_LOG_NAME_BYTES = 4096
+"""An entry keeps this much of the name of a key, a channel or a user."""
 NO_AUTH = Failure("NOAUTH Authentication required.")
 PlainCommands = Mapping[bytes, tuple[bool, int, int]]
 
@@ -268,7 +270,8 @@ class AccessControl:
     def note(self, connection: AclClient, why: AclDenial, user: bytes) -> None:
         """Add an entry to the ACL LOG for a denied command or a failed login."""
         context = "multi" if connection.transaction.open else "toplevel"
-        what = why.reason, context, why.object, user, time.monotonic(), connection.address
+        names = why.object[:ACL_LOG_NAME_BYTES], user[:ACL_LOG_NAME_BYTES]
+        what = why.reason, context, *names, time.monotonic(), connection.address
         self.refused.appendleft(AclLogEntry(*what, next(self._entry_ids), int(1000 * time.time())))
 
 

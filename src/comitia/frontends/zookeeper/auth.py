@@ -165,6 +165,9 @@ class ClientAuthenticator:
 
     def _review(self) -> None:
         """Disconnect each client that is logged in as a user whose rights have been revoked."""
+        for user in [*self._throttles]:
+            if self._right(user) is AccessLevel.NONE:
+                del self._throttles[user]
         for client in [*self._clients.values()]:
             users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
             demoted = SUPER in client.identities and self._right(DEFAULT) < AccessLevel.OPERATOR

@@ -33,6 +33,9 @@ from comitia.machines.zookeeper.wire_records import CZXID, MZXID, PZXID, STAT
 
 HISTORY_LENGTH: Final = 65_536
 """The number of changes that a member keeps."""
+LARGE_CHANGE_BYTES: Final = 256
+LARGE_HISTORY_BYTES: Final = 16 << 20
+"""The size of path and ACL above which a change is large, and the limit for all large ones."""
 FEW_WATCHES: Final = 64
 """With up to this many watches, changes are first filtered by a quick comparison of prefixes."""
 
@@ -44,12 +47,28 @@ class ChangeHistory:
         """Create an empty history that will record the znode changes made after `zxid`."""
         self._begins = zxid
         self._changes: deque[Change] = deque(maxlen=HISTORY_LENGTH)
-        self.extend = self._changes.extend
+        self._large: deque[tuple[int, int]] = deque()  # the zxid and the size of each
+        self._large_bytes = 0
+
+    def extend(self, changes: Sequence[Change]) -> None:
+        """Record `changes`, and forget the oldest ones beyond the limits."""
+        self._changes.extend(changes)
+        for zxid, _, path, acl in changes:
+            if (size := len(path) + len(acl)) > LARGE_CHANGE_BYTES:
+                self._large.append((zxid, size))
+                self._large_bytes += size
+        while self._large_bytes > LARGE_HISTORY_BYTES:
+            self._begins, size = self._large.popleft()
+            self._large_bytes -= size
+            while self._changes and self._changes[0][0] <= self._begins:
+                self._changes.popleft()
 
     def reset(self, zxid: int) -> None:
         """Forget all changes: the history begins again after `zxid`."""
         self._begins = zxid
         self._changes.clear()
+        self._large.clear()
+        self._large_bytes = 0
 
     def reaches(self, zxid: int) -> bool:
         """Return whether this history still holds every znode change made after `zxid`."""

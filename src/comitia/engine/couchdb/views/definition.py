@@ -17,13 +17,14 @@ from comitia.engine.couchdb.views import view
 from comitia.engine.couchdb.views.mango_map import map_documents
 from comitia.engine.couchdb.views.positions import raw_sort_key
 from comitia.engine.couchdb.views.reducers import BUILT_IN, JavaScriptReducer, Sum
+from comitia.machines.bounded_cache import BoundedCache
 from comitia.wire.couchdb import collation
 from comitia.wire.couchdb.errors import CouchError, not_found, not_implemented
 from comitia.wire.couchdb.json_text import to_json
 from comitia.wire.couchdb.mango_indexes import MANGO, indexes_of
 
 CACHE_BYTES: Final = 4 << 20
-CACHE_ENTRY_BYTES: Final = 1000
+CACHED_DEFINITIONS: Final = 4000
 
 IndexKey: TypeAlias = tuple[int, str]
 
@@ -111,8 +112,9 @@ class Definitions:
     """A cache of parsed design documents.  Any thread may use it."""
 
     def __init__(self) -> None:
-        self._cached: dict[tuple[int, str, int], Definition] = {}
-        self._bytes = 0
+        self._cached = BoundedCache[tuple[int, str, int], Definition](
+            CACHED_DEFINITIONS, CACHE_BYTES
+        )
         self._lock = threading.Lock()
 
     def get(self, tables: Tables, id: str) -> Definition:
@@ -125,9 +127,7 @@ class Definitions:
             content = tables.content(entry, entry.winner)
             assert content is not None
             definition = Definition(tables.origin(id), tables.epoch, content.body)
+            size = len(definition.source) + len(id) + len(definition.language)
             with self._lock:
-                if self._bytes > CACHE_BYTES:
-                    self._cached, self._bytes = {}, 0
-                self._cached[key] = definition
-                self._bytes += len(definition.source) + CACHE_ENTRY_BYTES
+                self._cached.put(key, definition, size)
         return definition
