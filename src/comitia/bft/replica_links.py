@@ -187,7 +187,7 @@ class ReplicaLinks(LinkOwner):
         def is_valid(replica: NodeId, signed: ReceiptSignature, reply: bytes) -> bool:
             cluster, client = self._cluster, self._ring.id
             execution = Execution.of(cluster, client, signed.slot, signed.time_ms, command, reply)
-            keys = Ed25519.of(b"", self._ring.public)  # with those of newcomers
+            keys = Ed25519.of(b"", dict(self._ring.keys_of([replica])))
             return keys.verify(replica, execution.signed_bytes, signed.signature)
 
         return ReceiptOrder(command, is_valid)

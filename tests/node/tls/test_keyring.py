@@ -223,3 +223,10 @@ def test_a_key_that_was_renewed_lets_in_and_the_old_one_does_not_any_more(tmp_pa
             await each.close()
 
     asyncio.run(play())
+
+
+def test_a_dial_loads_no_certificate_of_another_client(tmp_path: Path) -> None:
+    generate(tmp_path, [1, 2, -1, -2, -3])
+    ring = Keyring(tmp_path, 1)
+    assert ring.context(server_side=False).cert_store_stats()["x509"] == 2
+    assert ring.context(server_side=True).cert_store_stats()["x509"] == 5

@@ -235,7 +235,11 @@ class Keyring:
         context.check_hostname = False  # only the key counts, wherever its owner is
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_cert_chain(self.own)
-        context.load_verify_locations(cadata=b"".join(self.certificates.values()))
+        # Nobody dials a client, and parsing a certificate blocks the loop for half a millisecond.
+        trusted = (
+            der for id, der in self.certificates.items() if server_side or id > 0 or id == self.id
+        )
+        context.load_verify_locations(cadata=b"".join(trusted))
         return context
 
     def require_approved(self, voters: Collection[NodeId]) -> None:
@@ -363,7 +367,8 @@ class Keyring:
 
     def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
         """Return (id, public key) for each of `ids` that is known, sorted by id."""
-        return tuple((id, key) for id, key in sorted(self.public.items()) if id in ids)
+        known = self.certificates
+        return tuple((id, public_in(known[id])) for id in sorted(set(ids)) if id in known)
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
         """Return the id of the node at the other end of a TLS connection, from its certificate;
