@@ -24,6 +24,7 @@ from hypothesis.internal.conjecture import providers
 from timeouts import PATIENT, steady_variables
 
 from comitia.embedded import takeover
+from comitia.system.logging import Logger
 
 # Many containers set this variable.  Every process of a test would then compile all its modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -160,3 +161,9 @@ def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make syncs in this process no-ops, for timing-sensitive tests without power failures."""
     for sync in ("os.fsync", "comitia.node.storage.wal._sync"):
         monkeypatch.setattr(sync, lambda fd: None)
+
+
+@pytest.fixture(autouse=True)
+def _default_logging() -> None:
+    """Undo the choice of a subcommand that an earlier test has run in this process."""
+    Logger.to_logging = True

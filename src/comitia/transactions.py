@@ -61,7 +61,6 @@ from comitia.protocols.commit.messages import (
 )
 from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.member_application import MemberApplication
-from comitia.system.logging import Logger
 
 PART_BYTES = 16 << 20
 """The most bytes of a part, so that it fits into a message."""
@@ -147,7 +146,6 @@ class TransactionProcess(MemberApplication):
             tls=str(tls or ""),
             options={name: _checked(name, value) for name, value in options.items()},
         )
-        Logger.to_logging = True
         with contextlib.ExitStack() as opened:
             self._listen: socket.socket = opened.enter_context(
                 listening_socket("members", members[node])

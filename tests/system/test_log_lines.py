@@ -1,8 +1,12 @@
 """The two forms of a line in a node's log."""
 
 import json
+import subprocess
+import sys
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
+
+import pytest
 
 from comitia.system.logging import json_line, text_line
 
@@ -24,3 +28,13 @@ def test_a_line_of_json_takes_any_value():
     fields = json.loads(line)
     assert datetime.fromisoformat(fields.pop("timestamp")).tzinfo == UTC
     assert fields == {**FACTS, "file": "PurePosixPath('a')", "event": "slow", "level": "warning"}
+
+
+@pytest.mark.heavy
+def test_a_library_logs_through_logging_and_leaves_standard_output_to_the_program():
+    program = (
+        "from comitia.system.logging import Logger\n"
+        "log = Logger('comitia'); log.info('linked'); log.warning('refused', node=2)"
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (done.stdout, done.stderr) == ("", "refused: node=2\n")

@@ -22,7 +22,6 @@ from comitia.node.config import Config
 from comitia.node.listen_addresses import listening_socket
 from comitia.service.member import ClusterMember
 from comitia.system import random
-from comitia.system.logging import Logger
 from comitia.torture.embedded_clients import RAISED, REFUSED, UNKNOWN
 from comitia.torture.workloads import EMBEDDED
 
@@ -38,7 +37,7 @@ class EmbeddedProgram(EmbeddedMember):
         self._address, self._serializer = config.doors[EMBEDDED], Serializer(kind)
         config = dataclasses.replace(config, doors={})
         super().__init__(ObjectMachine(kind()), config, operated=True)
-        Logger.to_logging = self.machine.can_fork = False
+        self.machine.can_fork = False
         self._member = super()._assemble()
         self.host = self._member.host
 

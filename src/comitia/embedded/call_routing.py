@@ -78,7 +78,6 @@ class MemberAccess:
         self._target: EmbeddedMember | IPCClient | None
         self._fork_mutexes: dict[int, threading.RLock] = {}
         self._reset()
-        Logger.to_logging = True
         self.users: WeakSet[object] = WeakSet()
         """The proxies that use this access, which ends when the last of them is closed."""
         self._open(options)

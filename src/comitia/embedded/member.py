@@ -94,7 +94,6 @@ class EmbeddedMember:
         `restart`, which must find or start another.  Raises an exception if the data directory is
         locked or damaged, or if a port is in use.
         """
-        Logger.to_logging = True
         self.machine = machine
         machine.can_fork = fork_snapshot.CAN_FORK
         machine.alone = not config.members

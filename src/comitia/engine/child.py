@@ -22,7 +22,6 @@ from comitia.engine.messages import (
 )
 from comitia.engine.scheduler import Scheduler
 from comitia.system.child_process import enter_storage_process
-from comitia.system.logging import Logger
 from comitia.system.watchdog import CHECK_S
 
 if TYPE_CHECKING:
@@ -115,7 +114,6 @@ class MemberConnection:
 def main() -> None:
     """Serve the member that has started this process."""
     member, (descriptor,) = enter_storage_process()
-    Logger.to_logging = True  # which writes warnings to the member's standard error
     code = 0
     try:
         with contextlib.suppress(ConnectionError):  # the member ended without reading everything

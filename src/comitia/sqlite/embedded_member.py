@@ -31,7 +31,6 @@ from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.member_process import stop_signal_event
 from comitia.sqlite.embedded import LOCKED, POLL_S, SETTINGS_VARIABLE, MemberSettings
 from comitia.system.event_loop import run
-from comitia.system.logging import Logger
 
 
 class RestartNeeded(Error):
@@ -100,7 +99,6 @@ def _watch_users(directory: Path, stopped: asyncio.Event) -> None:
 def main() -> None:
     """Run the member that the environment describes; the last line of its log says why it fails."""
     settings = msgspec.json.decode(os.environ.pop(SETTINGS_VARIABLE), type=MemberSettings)
-    Logger.to_logging = True
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
     try:
         run(serve(settings))

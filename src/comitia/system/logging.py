@@ -1,14 +1,15 @@
 """Logging for the parts of a node: events with named values, as lines of text or JSON.
 
 A process that only runs a node writes the lines itself, as `comitia serve` sets it up.  Inside
-another program, messages go to `logging`, as with any library: nothing is printed unless the
-program wants it.
+another program, messages go to `logging`, as with any library: the program's handlers decide
+where they go.
 """
 
 from __future__ import annotations
 
 import json
 import logging
+import sys
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, ClassVar, Final, TypeAlias
@@ -43,14 +44,14 @@ def _timestamp() -> str:
 
 
 def _print(level: str, event: str, facts: Facts) -> None:
-    print(text_line(level, event, facts), end="", flush=True)
+    print(text_line(level, event, facts), end="", file=sys.stderr, flush=True)
 
 
 class Logger:
     """Logs the events of one part of a node, each with named values."""
 
-    to_logging: ClassVar[bool] = False
-    """Whether to use the standard `logging` module, as a node inside another program does."""
+    to_logging: ClassVar[bool] = True
+    """Whether to use the standard `logging` module.  Only the owner of a process turns it off."""
     write: ClassVar[Callable[[str, str, Facts], object]] = _print
     """Otherwise this gets the level, the name and the facts of each event."""
     level: ClassVar[str] = "debug"

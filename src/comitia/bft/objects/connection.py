@@ -31,7 +31,6 @@ from comitia.machines.state_machine import Command
 from comitia.node.tls.keyring import KeysError
 from comitia.service.outcome import Outcome
 from comitia.system.event_loop import run
-from comitia.system.logging import Logger
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -101,7 +100,6 @@ class Connection:
     """Lets `comitia.connect` recognize this class without importing PBFT for other objects."""
 
     def __init__(self, kind: type, path: Path, client: str | None) -> None:
-        Logger.to_logging = True
         self._kind, self._name, self._process = kind, kind.__name__, os.getpid()
         self.settings = read_client_file(path, client)
         self.users: WeakSet[object] = WeakSet()

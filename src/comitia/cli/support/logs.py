@@ -31,4 +31,5 @@ def logs_to_stderr(config: Config) -> None:
 def _log_to_stderr(level: str, as_json: bool) -> None:
     colored = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
     line = json_line if as_json else partial(text_line, colored=colored)
+    Logger.to_logging = False
     Logger.level, Logger.write = level, lambda *event: sys.stderr.write(line(*event))

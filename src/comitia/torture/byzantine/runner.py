@@ -16,7 +16,6 @@ from comitia.node.tls.keyring import Keyring, number_of
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system import time
 from comitia.system.addresses import Address
-from comitia.system.logging import Logger
 from comitia.torture.byzantine.checks import check_accusations, check_progress
 from comitia.torture.byzantine.faults import ByzantineInjector
 from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, RecoveryTimeout
@@ -38,7 +37,6 @@ async def torture_with_liars(
     plan: TorturePlan, on_progress: Callable[[str], None]
 ) -> TortureReport:
     """Run `plan`, and report the violations that it finds.  Raises NodeFailed, OSError."""
-    Logger.to_logging = True  # the clients would otherwise print every lost connection
     return await ByzantineTorture(plan).run(on_progress)
 
 
