@@ -203,7 +203,7 @@ def test_an_object_serves_all_kinds_of_callers_across_a_crash_and_an_upgrade(tmp
 def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     settings = {"object": f"{HERE}/bft_shop.py:Club", "options": "audit_ms=1000"}
-    with running(tmp_path, feature_level="5", **settings) as cluster:
+    with running(tmp_path, **settings) as cluster:
 
         def status():
             time.sleep(0.5)
@@ -228,3 +228,13 @@ def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_pat
         wait(lambda: "correct replicas have different states" in status().output, "the split", 240)
         assert status().exit_code == 1 and " lies" not in status().output
         assert not any(status_of(cluster.http(id)).evidence for id in cluster.ids)
+
+
+@pytest.mark.campaign
+def test_a_cluster_with_adopt_record_undoes_a_call_that_stores_a_set(tmp_path, monkeypatch):
+    monkeypatch.setenv("COMITIA_ADOPT_RECORD", "true")
+    with running(tmp_path, object=f"{HERE}/bft_shop.py:Club") as cluster:
+        wait(lambda: status_of(cluster.http(1)).facts.get("sets") == "refused", "the votes", 60)
+        club = connect(Club, cluster.client_file)
+        with club, pytest.raises(comitia.NotDeterministic, match="holds a set"):
+            club.found()

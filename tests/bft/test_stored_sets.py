@@ -1,9 +1,9 @@
-"""A stored set is refused in new code, and named in code that a released version has run."""
+"""A cluster that is founded with `adopt_record` refuses a stored set; any other names it."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 from test_code_switch import MEMBERS, call, founded, install, restarted  # noqa: F401 - a fixture
 
 import comitia
@@ -13,8 +13,8 @@ from comitia.bft.objects.code import UnfitCode
 from comitia.bft.objects.honest_differences import HonestDifferences, is_contradicted
 from comitia.bft.objects.machine import OpaqueObjectMachine
 from comitia.bft.objects.service import ObjectService
+from comitia.bft.objects.set_policy import SET_POLICY_LEVEL, SetVote
 from comitia.bft.replica_redis import SimpleRedis
-from comitia.cli import main
 
 # ruff: noqa: F811 - the tests take the imported fixture
 pytestmark = pytest.mark.heavy
@@ -150,6 +150,8 @@ def test_a_snapshot_finds_the_set_of_a_call_without_an_audit(install, monkeypatc
 def test_proposed_code_is_refused_while_the_object_would_hold_a_set(install, proposed, is_refused):
     before = released(install(source("set()")), kept := {})
     machine = restarted(before, new := install(proposed), kept)
+    assert machine.rehearse(new.digest) == ""
+    machine.wants_sets_refused = True
     assert ("App.members holds a set" in machine.rehearse(new.digest)) == is_refused
     if not is_refused:
         machine.switch(new.digest)
@@ -160,6 +162,8 @@ def test_proposed_code_is_refused_while_the_object_would_hold_a_set(install, pro
 def test_replicas_stop_only_once_the_log_shows_that_all_refuse_to_begin(install, monkeypatch):
     monkeypatch.setattr(ObjectService, "_members", MEMBERS)
     service = ObjectService(SimpleRedis(), install(source("set()")).App, "index", 1000)
+    assert service._own_vote()[1] and "code_problem" not in service.status_facts()
+    service._object.wants_sets_refused = True
     assert "App.members holds a set" in service.status_facts()["code_problem"]
     for id in MEMBERS:
         service._stop_if_refused(id * service_module.FAREWELL_MS)
@@ -169,11 +173,28 @@ def test_replicas_stop_only_once_the_log_shows_that_all_refuse_to_begin(install,
         service._stop_if_refused(service_module.FAREWELL_MS)
 
 
-def test_up_refuses_such_a_class_at_once(install, tmp_path):
-    install(source("set()"))
-    words = ["up", "--protocol", "pbft", "--object", "switched_app:App", "--data", tmp_path / "new"]
-    done = CliRunner().invoke(main, [*map(str, words)])
-    assert done.exit_code == 2 and "App.members holds a set" in done.output
+@pytest.mark.parametrize(
+    ("votes", "is_refused"),
+    [
+        ([], False),
+        ([(4, True), (4, True)], False),
+        ([(4, False), (1, True), (2, True)], True),
+        ([(1, False), (2, False), (3, True), (4, True)], False),
+    ],
+    ids=["undecided", "one liar", "with adopt_record", "adopt_record set later"],
+)
+def test_the_first_two_equal_votes_decide_for_good_whether_calls_may_store_sets(
+    install, votes, is_refused
+):
+    machine = founded(app := install(source()))
+    for id, refuses in votes:
+        machine.header.set_policy = machine.set_policy.after(SetVote(id, refuses, MEMBERS))
+    machine = restarted(machine, app)
+    machine.feature_level = lambda: SET_POLICY_LEVEL
+    machine.wants_sets_refused = not is_refused  # a local setting changes no result
+    with pytest.raises(comitia.NotDeterministic) if is_refused else nullcontext():
+        call(machine, app, "store")
+    assert bool(machine.object.count) == bool(machine.set_warning) != is_refused
 
 
 @pytest.mark.parametrize(

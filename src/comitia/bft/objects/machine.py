@@ -39,6 +39,7 @@ from comitia.bft.objects.code import DECLARED_LEVEL, Code, CodeStore, UnfitCode
 from comitia.bft.objects.instances import SORTED_SETS
 from comitia.bft.objects.methods import Method, methods_of
 from comitia.bft.objects.recursion import METHOD_FRAMES, stack_budget
+from comitia.bft.objects.set_policy import SET_POLICY_LEVEL, SetPolicy
 from comitia.bft.objects.set_warning import SetWarning
 from comitia.bft.objects.shared_constants import stored_constant
 from comitia.embedded.determinism import ExecutionContext
@@ -98,6 +99,7 @@ class Header(msgspec.Struct):
     """
     refuses_sets: bool | UnsetType = UNSET
     """Set unless the code in force has run below `REFUSED_SETS_LEVEL`, and so may rely on sets."""
+    set_policy: SetPolicy | UnsetType = UNSET
 
 
 def vote_for(code: str, initial: bytes = b"") -> bytes:
@@ -179,6 +181,8 @@ class BftObjectMachine(OpaqueObjectMachine):
         self.feature_level: Callable[[], int] = lambda: DECLARED_LEVEL
         """Returns the feature level of the cluster."""
         self.header = Header()
+        self.wants_sets_refused = False
+        """This replica's vote: see `set_policy.py`."""
         self.set_warning = SetWarning()
         self.failed_switch = ""
         """Why the code that was agreed last has not taken effect, or ""."""
@@ -189,6 +193,24 @@ class BftObjectMachine(OpaqueObjectMachine):
         self._methods: dict[bytes, Method] = {}
         self._reply_budget = REPLY_BUDGET
         self._half_done: set[str] = set()
+
+    # Stored sets.
+
+    @property
+    def set_policy(self) -> SetPolicy:
+        """What the replicas have decided about plain sets."""
+        return self.header.set_policy or SetPolicy()
+
+    @property
+    def objects_to_sets(self) -> bool:
+        """Whether this replica refuses new code whose object holds a plain set."""
+        refuses = self.set_policy.refuses
+        return self.wants_sets_refused if refuses is None else refuses
+
+    @property
+    def _undoes_sets(self) -> bool:
+        is_agreed = self.set_policy.refuses or self.feature_level() < SET_POLICY_LEVEL
+        return bool(self.header.refuses_sets) and is_agreed and may_use_set_order(self.code.kind)
 
     # Versions.
 
@@ -268,7 +290,7 @@ class BftObjectMachine(OpaqueObjectMachine):
             if name == self.header.code:
                 self.omitted_trial = "it is in force"
                 return ""
-            if self._is_proposed(code) and code.initial_set:
+            if self.objects_to_sets and self._is_proposed(code) and code.initial_set:
                 return code.initial_set
             if self.missing_code:
                 self.omitted_trial = "your replica lacks the code in force, and so the object"
@@ -297,7 +319,7 @@ class BftObjectMachine(OpaqueObjectMachine):
             return missing
         if missing:  # released versions have let it run
             log.error(missing)
-        if self._is_proposed(code) and (text := code.plain_set(converted)):
+        if self.objects_to_sets and self._is_proposed(code) and (text := code.plain_set(converted)):
             return f"{text}; `upgrade` of a higher version can replace a set that is stored already"
         return ""
 
@@ -480,9 +502,8 @@ class BftObjectMachine(OpaqueObjectMachine):
         except SerializationError as error:
             self._undo(command, before, f"after {method.name}, {error}")
             return REFUSED + b"the object could not be saved after it; see a replica's log", []
-        is_refusing = self.header.refuses_sets and may_use_set_order(self.code.kind)
         had_set, stores_set = (has_set(at, SORTED_SETS) for at in (classes_before, classes_after))
-        if is_refusing and stores_set and not had_set and not method.is_query:
+        if stores_set and not had_set and not method.is_query and self._undoes_sets:
             text = f"{method.name} was undone: {self._set_in(after)}"
             self._undo(command, before, text)
             return UNDONE + text.encode(), []

@@ -23,6 +23,12 @@ from comitia.bft.objects.machine import (
     split_vote,
     vote_for,
 )
+from comitia.bft.objects.set_policy import (
+    SET_POLICY_LEVEL,
+    SET_VOTE_PREFIX,
+    SetVote,
+    decode_set_vote,
+)
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.bft.replica_service import ReplicaService
 from comitia.embedded.machine import OutdatedCode
@@ -108,9 +114,9 @@ class ObjectService(ReplicaService):
         self._multiplexer = ObjectMultiplexer(primary, self._store)
         super().__init__(self._multiplexer, reads, deadline_ms)
         self._object = self._multiplexer.object_machine
-        self._next_vote_ms = 0
+        self._next_vote_ms = self._next_set_vote_ms = 0
         self._objection = ""  # to the installed code
-        self._rehearsed_at: tuple[int, str] | None = None  # the feature level and the code in force
+        self._rehearsed_at: tuple[int, str, bool] | None = None
         self._stop_ms: int | None = None
         self._has_logged_set = False
         self._differences = HonestDifferences(self._object)
@@ -123,6 +129,8 @@ class ObjectService(ReplicaService):
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
         self._replica.permits = partial(self._permits, self._replica.permits)
+        keyring = host.peers.keyring
+        self._object.wants_sets_refused = keyring is not None and keyring.adopts_record
         self._store.keep_installed()
         for method, source in impure_calls(self._object.kind):
             log.warning(f"{method} uses {source}, which is not deterministic: {DETERMINISM_ADVICE}")
@@ -162,12 +170,17 @@ class ObjectService(ReplicaService):
             "code_recorded": self._recorded_code if self.member else "",
             "code_format": machine.code.format if self.executes else "missing",
             "code_problem": machine.failed_switch,
+            "sets": "refused" if machine.set_policy.refuses else "",
             "stored_set": str(machine.set_warning),
         }
-        objection = self._objection if machine.header.version else self._store.installed.initial_set
+        objection = self._objection if machine.header.version else self._objection_to_founding
         if objection and installed != machine.header.code:
             facts["code_problem"] = f"the code {installed} is unfit: {objection}"
         return {name: value for name, value in facts.items() if value}
+
+    @property
+    def _objection_to_founding(self) -> str:
+        return self._store.installed.initial_set if self._object.objects_to_sets else ""
 
     def objection_to_code(self, name: str) -> str:
         if not self._object.may_switch:
@@ -187,9 +200,10 @@ class ObjectService(ReplicaService):
         return "passed; it loads and upgrades a copy of the object, and finds all its attributes"
 
     def _rehearse_installed(self) -> None:
-        """Try the installed code, unless that was done with this level and this code in force."""
+        """Try the installed code, unless that was done with this level, code and set policy."""
         name = self._store.installed.digest
-        if self._rehearsed_at != (now := (self.level, self.code_in_force)):
+        now = self.level, self.code_in_force, self._object.objects_to_sets
+        if self._rehearsed_at != now:
             self._rehearsed_at, self._objection = now, self.objection_to_code(name)
             if self._objection:
                 log.error(f"the installed code is unfit: {self._objection}", code=name)
@@ -201,6 +215,9 @@ class ObjectService(ReplicaService):
         return "" if self._replica.record is None else self._replica.record.code
 
     def _permits(self, otherwise: Permits, signer: NodeId, operation: bytes) -> bool:
+        if (on_sets := decode_set_vote(operation)) is not None:
+            is_own = on_sets.replica == signer and on_sets.members == self._members
+            return is_own and self.level >= SET_POLICY_LEVEL
         vote = _decode_vote(operation)
         if vote is None:
             return otherwise(signer, operation)
@@ -215,6 +232,7 @@ class ObjectService(ReplicaService):
         if (now_ms := elapsed_ms()) >= self._next_vote_ms:
             self._next_vote_ms = now_ms + CHECK_MS
             self._log_set()
+            requests += self._vote_on_sets(now_ms)
             self._stop_if_refused(now_ms)
             if self._recorded_code and self._object.may_switch:  # for the status
                 self._rehearse_installed()
@@ -222,6 +240,22 @@ class ObjectService(ReplicaService):
                 self._next_vote_ms = now_ms + (REVOTE_MS if self.executes else BLIND_REVOTE_MS)
                 requests.append(Propose(VERSION_PREFIX + msgspec.msgpack.encode(vote)))
         return requests
+
+    def _vote_on_sets(self, now_ms: int) -> list[Propose]:
+        machine = self._object
+        if not machine.set_policy.awaits(self.member) or self.level < SET_POLICY_LEVEL:
+            return []
+        may_vote = self.executes and self.member in self._members
+        if not may_vote or now_ms < self._next_set_vote_ms or self._is_in_flight(SET_VOTE_PREFIX):
+            return []
+        self._next_set_vote_ms = now_ms + REVOTE_MS
+        return [Propose(SetVote(self.member, machine.wants_sets_refused, self._members).encode())]
+
+    def _is_in_flight(self, prefix: bytes) -> bool:
+        return any(
+            request.client == self.member and request.operation.startswith(prefix)
+            for _, request in self._replica.waiting.values()
+        )
 
     def _log_set(self) -> None:
         warning = self._object.set_warning
@@ -235,7 +269,7 @@ class ObjectService(ReplicaService):
         An empty disk does not show that: its replica may rejoin a cluster that runs this code.
         """
         machine, installed = self._object, self._store.installed
-        if machine.header.version or not installed.initial_set:
+        if machine.header.version or not self._objection_to_founding:
             return
         if machine.supporters((installed.version, digest(b"")), self._members) < len(self._members):
             return
@@ -257,11 +291,7 @@ class ObjectService(ReplicaService):
             is_news = machine.may_switch and split_vote(contents)[0] not in ("", header.code)
             is_unanimous = machine.supporters(own, self._members) == len(self._members)
             is_due = is_news and (is_unanimous or not self.executes)
-        is_in_flight = is_due and any(
-            request.client == self.member and request.operation.startswith(VERSION_PREFIX)
-            for _, request in self._replica.waiting.values()
-        )
-        if is_in_flight or not is_due:
+        if not is_due or self._is_in_flight(VERSION_PREFIX):
             return None
         return VersionVote(self.member, version, contents, self._members)
 
@@ -270,7 +300,7 @@ class ObjectService(ReplicaService):
         machine, installed = self._object, self._store.installed
         version, name = machine.header.version, installed.digest
         if not version:
-            if installed.initial_set:
+            if self._objection_to_founding:
                 return installed.version, b""
             founder = None if self._store.obstacle else self._store.get(name)
             contents = machine.initial if founder is None else vote_for(name, founder.initial)
@@ -294,6 +324,9 @@ class ObjectService(ReplicaService):
                 self._differences.expect_switch()
             return
         super().apply(slot, value)
+        if (on_sets := decode_set_vote(value)) is not None:
+            self._multiplexer.used.add(APPLICATION)
+            machine.header.set_policy = machine.set_policy.after(on_sets)
         if vote is not None or (change is not None and change.code):
             self._multiplexer.used.add(APPLICATION)
             machine.apply((), self._multiplexer.time_ms)

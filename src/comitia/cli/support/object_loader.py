@@ -45,13 +45,11 @@ def replicated_class(
     protocol: Protocol,
     embedded: bool = False,
     data: Path | None = None,
-    is_new: bool = False,
 ) -> Callable[[], Any] | None:
     """Return what `--object` names, or None if `target` is empty.  Raises UsageError.
 
     `embedded` means that the class is one for `comitia.open`, and not for PBFT.  With `data`,
-    this process will execute the log of the replica in that directory.  `is_new` means that
-    the class is to begin a cluster.
+    this process will execute the log of the replica in that directory.
     """
     if not target:
         return None
@@ -76,8 +74,8 @@ def replicated_class(
     try:
         if embedded:
             check_class(type(make()))
-        elif (stored_set := BftObjectMachine(make).code.initial_set) and is_new:
-            raise TypeError(stored_set)
+        else:
+            BftObjectMachine(make)
     except Exception as error:  # also those of the user's constructor
         raise click.UsageError(f"--object {target}: {type(error).__name__}: {error}") from error
     return make

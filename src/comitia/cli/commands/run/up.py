@@ -146,7 +146,7 @@ def command(
     settings |= store_settings(store, cache_mb, served)
     settings["object"] = object_class or recorded_object(Path(data) / "n1")
     # This fails here, and not in each node.
-    replicated_class(settings["object"], served, is_new=not (Path(data) / "n1").exists())
+    replicated_class(settings["object"], served)
     if tls is not None:
         settings["tls"] = str(tls)
     if keys is not None:
