@@ -64,8 +64,9 @@ def test_three_owners_renew_their_keys_without_the_fourth_and_without_restarts(o
     orgs.stop(2)
     orgs.start(2)
     wait(lambda: is_served(own.accounts), "the earlier keys to be served")
-    assert "--renewed c2" in orgs.record("approve", 1, "--add", orgs.export(2), code=1)
-    approve_renewal(orgs, 2, (1, 2, 3), "--renewed", "c2")
+    name = re.search(r"approve (\w+)", orgs.record("approve", 1, "--add", orgs.export(2)))[1]
+    orgs.record("approve", 2, name)  # the proposal carries the signature of the earlier key
+    approve_renewal(orgs, 2, (3,))
     for n in (1, 3):
         wait(lambda: is_served(ledger.accounts), "the client to follow")
         run("keys", "renew", orgs.keys(n), f"n{n}")

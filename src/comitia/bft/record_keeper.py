@@ -172,7 +172,7 @@ class RecordKeeper(Agreement):
 def _check_certificate(participant: Participant) -> None:
     """Raise ValueError unless all replicas can use the certificate and address of `participant`."""
     name, certificate = label(participant.id), participant.certificate
-    if participant.address:
+    if participant.id > 0 and participant.address:
         Address.parse(participant.address)
     try:
         is_genuine = public_in(certificate) == participant.key and is_self_signed(name, certificate)

@@ -120,7 +120,7 @@ def as_json(report: RecordReport) -> str:
     """Return `report` for programs, with names and keys as `describe` prints them."""
 
     def entry(each: Participant) -> dict[str, str]:
-        return {"name": label(each.id), "key": each.key.hex(), "address": each.address}
+        return {"name": label(each.id), "key": each.key.hex(), "address": _address_of(each)}
 
     def content(change: Change) -> dict[str, object]:
         return {
@@ -173,10 +173,15 @@ def effects(change: Change | None, record: ClusterRecord | None) -> list[str]:
     present = {each.id: each.key for each in record.participants}
     lines = [
         f"{'renew' if each.id in present else 'add'} {label(each.id)} {each.key.hex()}"
-        + (f" at {each.address}" if each.address else "")
+        + (f" at {each.address}" if _address_of(each) else "")
         + (f", in place of {present[each.id].hex()[:16]}..." if each.id in present else "")
         for each in change.add
     ]
     lines += (f"remove {label(id)}" for id in change.remove)
     lines += [f"run code {change.code}"] if change.code else []
     return lines + [f"dismiss the evidence against {label(id)}" for id in change.dismiss]
+
+
+def _address_of(participant: Participant) -> str:
+    """A client has no address; that field may hold the endorsement of its key."""
+    return participant.address if participant.id > 0 else ""

@@ -6,7 +6,12 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
+from comitia.node.tls.key_exchange import endorsements_in
 from comitia.node.tls.keyring import Keyring, certificates_in, public_text
+from comitia.ops.byzantine.record import participants_in
+from comitia.ops.byzantine.renewals import refuse_takeovers, with_endorsement
+from comitia.ops.errors import OperationError
+from comitia.protocols.pbft.record import Change, ClusterRecord
 
 
 def keys(line, exit_code=0):
@@ -40,6 +45,22 @@ def test_a_key_is_replaced_only_on_request():
     publish("shop", "n2", "renew")
     assert "add --renewed n2" in keys("import bank shop.pem", 1)
     assert keys("import bank shop.pem --renewed n2") != before
+
+
+def test_only_the_recorded_key_endorses_a_renewal_and_only_of_one_new_key():
+    record = ClusterRecord(participants_in(Path("shop.pem")))
+    publish("thief", "c2")
+    for name in ("shop", "shop", "thief"):
+        publish(name, "c2", "renew")
+    files = Path("shop.pem"), Path("thief.pem")
+    offered = [each for file in files for each in endorsements_in(file)]
+    own, forged = (next(p for p in participants_in(file) if p.id == -2) for file in files)
+    refuse_takeovers(record, Change((own,)), (), offered)
+    refuse_takeovers(record, Change((with_endorsement(record, own, offered),)), (), ())
+    refuse_takeovers(record, Change((forged,)), [-2], ())
+    for new, endorsements in ((own, ()), (forged, offered)):
+        with pytest.raises(OperationError, match="add --renewed c2"):
+            refuse_takeovers(record, Change((new,)), (), endorsements)
 
 
 def test_a_bad_file_is_named_and_changes_nothing():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable
 from hashlib import sha256
 from pathlib import Path
@@ -14,9 +15,12 @@ from comitia.node.tls.keyring import (
     name_of,
     private_keys,
     public_text,
+    sign,
     write_members,
 )
 from comitia.node.tls.self_signed import is_self_signed, public_in
+
+_ENDORSEMENT = re.compile(r"^endorsed ([0-9a-f]{128})\s*$", re.MULTILINE)
 
 
 def own_certificates(directory: Path) -> dict[NodeId, bytes]:
@@ -26,6 +30,42 @@ def own_certificates(directory: Path) -> dict[NodeId, bytes]:
     if not own:
         raise KeysError(f"{directory} has no private key: comitia keys generate {directory} NAME")
     return own
+
+
+def export_text(directory: Path) -> str:
+    """Return the `own_certificates`, and an *endorsement* of each by its earlier keys.
+
+    That is a signature which shows that the holder of a name has made its new key.  Older versions
+    ignore it.  Raises KeysError.
+    """
+    own = own_certificates(directory)
+    return public_text(own) + "".join(
+        f"endorsed {sign(earlier.seed, _statement(id, public_in(certificate))).hex()}\n"
+        for id, certificate in sorted(own.items())
+        for earlier in private_keys(directory, id)[1:]
+    )
+
+
+def _statement(id: NodeId, new_key: bytes) -> bytes:
+    """Return the bytes that an endorsement signs.  Nothing else that a key signs begins so."""
+    return b"comitia renewal\0%d\0" % id + new_key
+
+
+def is_endorsed(id: NodeId, new_key: bytes, old_key: bytes, endorsement: str) -> bool:
+    """Return whether `endorsement` is the signature of `old_key` for this renewal."""
+    from nacl.exceptions import CryptoError
+    from nacl.signing import VerifyKey
+
+    try:
+        VerifyKey(old_key).verify(_statement(id, new_key), bytes.fromhex(endorsement))
+    except (CryptoError, ValueError):
+        return False
+    return True
+
+
+def endorsements_in(file: Path) -> list[str]:
+    """Return the unverified endorsements in an exported file, in hex.  Raises OSError."""
+    return _ENDORSEMENT.findall(file.read_text("ascii", "replace"))
 
 
 def import_certificates(

@@ -27,10 +27,11 @@ from comitia.clients.untrusted import printable
 from comitia.kernel import NodeId, replace
 from comitia.node.admin.owner_consent import WRONG_KEY, SignedDecision
 from comitia.node.admin.status import NodeStatus
-from comitia.node.tls.key_exchange import read_exported
+from comitia.node.tls.key_exchange import endorsements_in, read_exported
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
 from comitia.ops.admin_requests import ChangeRejected, request_change
 from comitia.ops.byzantine.code_trial import try_code
+from comitia.ops.byzantine.renewals import ENDORSEMENT_LEVEL, refuse_takeovers, with_endorsement
 from comitia.ops.byzantine.tolerance import describe_size
 from comitia.ops.byzantine.votes import max_faulty
 from comitia.ops.cluster_status import node_names
@@ -99,12 +100,23 @@ def change_for(
         raise OperationError(f"no file adds a replica {unknown[0]}, so it needs no address")
     present = set() if record is None else {(each.id, each.key) for each in record.participants}
     new = [each for each in offered if (each.id, each.key) not in present]
+    if record is not None and (endorsements := _endorsements(files)):
+        levels = _status(node).feature_levels
+        if levels is not None and levels.recorded >= ENDORSEMENT_LEVEL:
+            new = [with_endorsement(record, each, endorsements) for each in new]
     add = tuple(sorted(new, key=lambda each: each.id))
     if offered and not add:
         raise OperationError("the record has all of these keys already: see `comitia record show`")
     if code == "installed":
         code = _installed_code(node)
     return Change(add, tuple(sorted(set(remove))), code, tuple(sorted(set(dismiss))))
+
+
+def _endorsements(files: Collection[Path]) -> list[str]:
+    try:
+        return [each for file in files for each in endorsements_in(file)]
+    except OSError as error:
+        raise OperationError(str(error)) from error
 
 
 def _first_record(keys: Path, answer: _Answer) -> Change:
@@ -139,10 +151,13 @@ def adopt(node: str, keys: Path, code: str = "", planned: Plan | None = None) ->
         time.sleep(POLL_S)
 
 
-def plan(node: str, change: Change | str, renewed: Collection[NodeId] = ()) -> Plan | None:
+def plan(
+    node: str, change: Change | str, renewed: Collection[NodeId] = (), files: Collection[Path] = ()
+) -> Plan | None:
     """Describe `change`, or the open proposal of that name; None if it has just taken effect.
 
-    `renewed` has the participants whose keys the owner means to replace.
+    `renewed` has the participants whose keys the owner means to replace, even without an
+    endorsement in the proposal or in `files`.
     """
     report = read_record(node)
     if (record := report.record) is None:
@@ -158,26 +173,11 @@ def plan(node: str, change: Change | str, renewed: Collection[NodeId] = ()) -> P
         check_replicas(record, change)
     except ValueError as error:
         raise OperationError(str(error)) from error
-    _require_named(record, change, renewed)
+    refuse_takeovers(record, change, renewed, _endorsements(files))
     lines = [*effects(change, record), _tolerance_after(node, record, change)]
     if change.code:
         lines.append(try_code(node, change.code))
     return Plan(change, record, lines)
-
-
-def _require_named(record: ClusterRecord, change: Change, renewed: Collection[NodeId]) -> None:
-    """Refuse a file that would take over another's name: any client's, or a replica's beside the
-    keys of a newcomer.
-    """
-    present, added = {each.id for each in record.participants}, [each.id for each in change.add]
-    has_newcomer = not present.issuperset(added)
-    replaced = [id for id in added if id in present and (id < 0 or has_newcomer)]
-    if names := [name_of(id) for id in replaced if id not in renewed]:
-        raise OperationError(
-            f"this replaces the key of {', '.join(names)}, and the holder of the new key gets all "
-            "that belongs to that name; if its owner has sent it, add "
-            + " ".join(f"--renewed {name}" for name in names)
-        )
 
 
 def _tolerance_after(node: str, record: ClusterRecord, change: Change) -> str:

@@ -25,7 +25,7 @@ class Participant(Record):
     certificate: bytes = b""
     """The form of `key` that connections need; the protocol only stores it."""
     address: str = ""
-    """Where the peers first reach a replica that joins."""
+    """Where the peers first reach a replica that joins; for a client, its key's endorsement."""
 
 
 class Change(Record):

@@ -187,7 +187,8 @@ def approve(
     """Approve an open PROPOSAL, or the change in the options.
 
     The command first shows what the change does, and on a terminal it asks whether to go on.
-    It replaces a client's key only with --renewed, and so a replica's beside a newcomer's keys.
+    A client's new key needs the signature of its present key, or --renewed.  So does a replica's
+    beside a newcomer's keys.
 
     Owners who give the same options approve the same proposal.  The approval stays until it is
     withdrawn, or until the replicas or one of the entries concerned change.
@@ -197,7 +198,7 @@ def approve(
     if bool(proposal) == any((add, places, remove, code, dismiss)):
         raise click.UsageError("give either the name of a proposal, or the options of a change")
     change = proposal or change_for(node, add, dict(places), remove, code, dismiss)
-    if (planned := plan(node, change, renewed)) is None:
+    if (planned := plan(node, change, renewed, add)) is None:
         click.echo(TAKEN_EFFECT)
         return
     _print_plan(f"approve {planned.change.name}", planned.lines)

@@ -68,12 +68,11 @@ def renew(directory: Path, names: tuple[str, ...]) -> None:
     for id in made:
         click.echo(f"{directory / name_of(id)}.pem  private: for its machine alone")
     click.echo(f"{directory / MEMBERS}  public: the same on every machine")
-    flags = "".join(f" --renewed {name_of(id)}" for id in made if id < 0)
     click.echo(
         f"the earlier keys stay in force until the owners approve: send them the output of "
-        f"`comitia keys export {directory}`, for `comitia record approve --add FILE{flags}`"
+        f"`comitia keys export {directory}`, for `comitia record approve --add FILE`"
     )
-    if flags:
+    if any(id < 0 for id in made):
         click.echo("without a record, restart one replica after the other with this members.pem")
 
 
@@ -81,11 +80,11 @@ def renew(directory: Path, names: tuple[str, ...]) -> None:
 @click.argument("directory", type=click.Path(path_type=Path))
 def export(directory: Path) -> None:
     """Print the public part of the private keys in DIRECTORY."""
-    from comitia.node.tls.key_exchange import own_certificates
-    from comitia.node.tls.keyring import KeysError, public_text
+    from comitia.node.tls.key_exchange import export_text
+    from comitia.node.tls.keyring import KeysError
 
     try:
-        click.echo(public_text(own_certificates(directory)), nl=False)
+        click.echo(export_text(directory), nl=False)
     except KeysError as error:
         raise click.ClickException(str(error)) from error
 
