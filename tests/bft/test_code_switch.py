@@ -21,6 +21,7 @@ from comitia.bft.record_keeper import RecordKeeper
 from comitia.bft.record_report import Decision
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.node.application_interface import UnsavableState
+from comitia.node.transport.throttle import Throttle
 from comitia.protocols.pbft.record import Change
 
 pytestmark = pytest.mark.heavy
@@ -394,7 +395,7 @@ def test_a_replica_that_ran_out_of_stack_is_not_compared_until_it_is_certified(i
 def test_no_owner_adopts_a_record_without_the_code_that_later_owners_would_name(install):
     app = install(FIRST)
     service = ObjectService(SimpleRedis(), app.App, "index", 1000)
-    host = SimpleNamespace(peers=SimpleNamespace(keyring=None))
+    host = SimpleNamespace(peers=SimpleNamespace(throttle=Throttle(), keyring=None))
     keeper = RecordKeeper(host, SimpleNamespace(record=None), SimpleNamespace(level=5), service)
     adoption = encode(Decision(Change()))
     with pytest.raises(ValueError, match="not agreed on their code"):

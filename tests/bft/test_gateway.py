@@ -493,3 +493,29 @@ def test_of_what_one_replica_answers_to_a_request_only_the_last_is_kept() -> Non
     assert len(poll._replies) == 1
     assert poll.add(2, ReplicaReply(7, digest(right), right, 0, NOW_MS)) is None
     assert poll.add(3, ReplicaReply(7, digest(right), None, 0, NOW_MS)) == right
+
+
+@pytest.mark.parametrize("command", ["GET", "INCR"])
+def test_a_request_that_is_too_large_is_refused_alone_and_with_its_size(command: str) -> None:
+    async def main() -> None:
+        replicas = Replicas()
+        replicas.meet()
+        large = replicas.run(command, "k" * (9 << 20), size=9 << 20)
+        refusal, read = await asyncio.gather(large, replicas.run("GET", "k"))
+        assert refusal.reason is Reason.TOO_LARGE and "this has 9437" in refusal.text
+        assert read is None and await replicas.run("INCR", "k") == 1
+        assert replicas.gateway.intake.size == 0
+
+    run(main())
+
+
+def test_a_negative_size_from_a_liar_shortens_no_timeout() -> None:
+    async def main() -> None:
+        replicas = Replicas()
+        replicas.meet()
+        await replicas.run("SET", "k", "v" * 2000)
+        replicas.slow_s, replicas.lies[1] = 0.05, lambda told: replace(told, size=-1 << 60)
+        assert await replicas.run("GET", "k") == b"v" * 2000
+        assert replicas.gateway.facts()["reads_answered_without_order"] == 1
+
+    run(main())

@@ -26,6 +26,7 @@ from comitia.node.tls.keyring import (
     private_keys,
     write_members,
 )
+from comitia.node.transport.throttle import Throttle
 from comitia.ops.byzantine.certificate import Certificate, NotCertified, check_certificate
 from comitia.ops.byzantine.restored_record import latest_record
 from comitia.ops.byzantine.trust import Trust
@@ -175,7 +176,9 @@ def test_a_period_before_a_gap_counts_only_once_its_end_is_known(life):
 @pytest.fixture
 def exchange(life, monkeypatch):
     monkeypatch.setattr(history_exchange, "COUNT_MS", 0)
-    host = SimpleNamespace(peers=SimpleNamespace(connected=[], connections_made=0))
+    host = SimpleNamespace(
+        peers=SimpleNamespace(throttle=Throttle(), connected=[], connections_made=0)
+    )
     return history_exchange.HistoryExchange(host, make(1, IDS), life.ring)
 
 

@@ -23,6 +23,7 @@ from comitia.machines.locks.machine import NOT_OWNER
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.node.clocks import wall_ms
+from comitia.node.transport.throttle import Throttle
 from comitia.protocols.pbft import PROTOCOL, Symbolic
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
@@ -49,7 +50,7 @@ class Replica(Out):
     """A host without a disk or sockets."""
 
     applied, cluster_name = 0, "test"
-    peers = SimpleNamespace(roster=(), keyring=None, leader_impaired=False)
+    peers = SimpleNamespace(throttle=Throttle(), roster=(), keyring=None, leader_impaired=False)
 
     def __init__(self, id, cluster):
         self.id, self.cluster, self.timers = id, cluster, {}

@@ -18,11 +18,13 @@ from comitia.bft.messages import (
     encode,
     timestamp,
 )
+from comitia.bft.replica_service import FREE_QUERIES
 from comitia.frontends.redis import RedisFrontend
 from comitia.kernel import NodeId, Propose, View
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import unpack_replies
+from comitia.node.transport.throttle import Throttle
 from comitia.protocols.pbft import PROTOCOL
 from comitia.protocols.pbft.messages import ReadOnly
 
@@ -35,7 +37,7 @@ class Host:
     """A host whose node answers at once."""
 
     applied = 0
-    peers = SimpleNamespace(keyring=None)
+    peers = SimpleNamespace(throttle=Throttle(), keyring=None)
 
     def __init__(self, id: NodeId) -> None:
         self.node: Any = PROTOCOL.make(id, (1, 2, 3, 4))
@@ -211,3 +213,26 @@ def test_the_attributes_of_released_versions_still_work() -> None:
     assert changes == [1]
     assert len({service.peer_queries, service.lease_queries, service.sql_queries}) == 3
     assert RedisFrontend(service).leases is service.leases is not None
+
+
+def test_only_the_latest_read_of_a_client_waits_and_it_needs_its_own_permission() -> None:
+    host, requests = Host(1), []
+    for number in (-1, -2):
+        host.service.application_message(CLIENT, encode(ReplicaQuery(number, [[b"GET", b"k"]])))
+        requests += host.service.requests()
+    host.service.answered(requests[0], 0)
+    assert not host.told
+    host.service.answered(requests[1], 0)
+    assert [each.timestamp for each in host.told] == [-2]
+
+
+def test_a_client_that_keeps_asking_for_a_long_reply_must_wait(monkeypatch) -> None:
+    monkeypatch.setattr("comitia.node.transport.throttle.BURST_BYTES", len(LONG))
+    monkeypatch.setattr(Host.peers, "throttle", throttle := Throttle())
+    host = Host(1)
+    host.apply(1, b"SET", b"k", LONG)
+    host.apply(2, b"GET", b"k")
+    for _ in range(FREE_QUERIES + 1):
+        assert not throttle.holds_back(CLIENT)
+        host.ask(ReplicaQuery(timestamp(1, 2)))
+    assert throttle.holds_back(CLIENT)

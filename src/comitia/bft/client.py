@@ -95,7 +95,8 @@ class BftClient:
         reply = replies[0]
         if isinstance(reply, NotExecuted):
             self._check_key()
-            raise CommandFailed(outcomes.not_executed("CLUSTERDOWN", reply.text))
+            code = "CLUSTERDOWN" if reply.reason.passes else "ERR"
+            raise CommandFailed(outcomes.not_executed(code, reply.text))
         if isinstance(reply, Unknown):
             raise CommandFailed(outcomes.unknown(reply.text))
         return reply

@@ -17,8 +17,6 @@ from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol, cast
 
-import msgspec
-
 from comitia.bft.messages import (
     MEMBERSHIP_QUERY,
     SEQUENCE_BITS,
@@ -36,12 +34,16 @@ from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_audit import ReplyAudit
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import FlowControl
+from comitia.node.transport import frames
+from comitia.protocols.pbft.messages import PROOF_BYTES
+from comitia.protocols.pbft.state import LARGEST_BATCH
 from comitia.service.batching.linger import PAUSE_S, GatewayLinger
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.batching.polling import ClientPolling
@@ -65,6 +67,9 @@ UNCONFIRMED = NotExecuted(
 )
 
 TIMED_OUT = NotExecuted(Reason.NO_ANSWER, "the replicas did not answer in time; try again")
+
+LARGEST_OPERATION = LARGEST_BATCH - 2 * PROOF_BYTES
+assert LARGEST_BATCH < frames.CLIENT_LIMIT
 
 
 class ReplicaTransport(Protocol):
@@ -166,7 +171,12 @@ class Gateway:
         self._pause_s, self._request_bytes = RETRY_S, 0
         """The delay before the request is resent, and its size times the number of replicas."""
         self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
-        self.answered = self.repeated = self.given_up = 0
+        self.answered = self.repeated = self.given_up = self._reply_bytes = 0
+
+    @property
+    def accepted_bytes(self) -> int:
+        """The size of all replies on which the replicas have agreed."""
+        return self._reply_bytes + self._reads.reply_bytes
 
     @property
     def needed(self) -> int:
@@ -217,7 +227,7 @@ class Gateway:
         If the commands have failed, they are reported as not executed, even if their outcome is
         unknown.  This is safe because reads change no data, and it lets the client retry them.
         """
-        if type(replies) is FailedOutcomes:
+        if type(replies) is FailedOutcomes and replies.behind.reason is not Reason.TOO_LARGE:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
         done(replies)
 
@@ -298,8 +308,7 @@ class Gateway:
             self.intake.awaited = 0
 
     def _read(self) -> None:
-        assert self._reads.waiting is not None
-        self.intake.waiting -= len(self._reads.waiting.commands)
+        self.intake.waiting -= len(self._reads.waiting[0].commands)
         self._reads.begin(len(self._replicas.connected), self.now_ms())
 
     def _order(self, batch: PendingBatch) -> None:
@@ -336,18 +345,19 @@ class Gateway:
         """Sign `commands` as the next PBFT request, send it to all replicas, and schedule a
         retry.
         """
-        self._sequence += 1
-        self._pause_s = RETRY_S
-        self._count_anew()
-        batch = Batch(
-            self.client,
-            self._incarnation,
-            self._sequence,
-            self._sequence,
-            self.now_ms(),
-            commands,
+        sequence = self._sequence + 1
+        operation = encode_batch(
+            Batch(self.client, self._incarnation, sequence, sequence, self.now_ms(), commands)
         )
-        operation = encode_batch(batch)
+        if len(operation) > LARGEST_OPERATION:  # the replicas would ignore it
+            text = f"a request has at most {LARGEST_OPERATION} bytes, and this has {len(operation)}"
+            refusal = NotExecuted(Reason.TOO_LARGE, text)
+            self._linger.answered()
+            self._refuse(self._end(), refusal, refusal)
+            self._wake()
+            return
+        self._sequence, self._pause_s = sequence, RETRY_S
+        self._count_anew()
         self._audit.expect(self._timestamp)
         self._request_bytes = len(operation) * len(self._replica_set.members)
         self._send = self._replicas.request(self.client, self._timestamp, operation)
@@ -404,7 +414,7 @@ class Gateway:
         """Handle an encoded `ReplicaReply` from replica `src`."""
         try:
             reply: ReplicaReply = decode_reply(payload)
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except MALFORMED:
             return  # malformed, so the sender is Byzantine
         if src not in self._replica_set.members:
             return
@@ -428,6 +438,7 @@ class Gateway:
             return
         agreed = self._votes.agreed
         packed = self._votes.add(src, reply)
+        self._reply_bytes += len(packed or b"")
         if packed and self._registered and isinstance(self._in_flight, ReceiptOrder):
             self._collect_signatures(self._in_flight, packed)
         elif packed and self._registered:
@@ -623,15 +634,11 @@ class Gateway:
         if self._in_flight is not None and self._is_late(self._in_flight):
             self._fail_in_flight()
         refusal = self._refusal
-        reads = self._reads.waiting
-        if reads is not None and self._is_late(reads):
-            self._reads.waiting = None
-            self.intake.waiting -= len(reads.commands)
-            self._refuse(reads, refusal, refusal)
-        while self._waiting and self._is_late(self._waiting[0]):
-            batch = self._waiting.popleft()
-            self.intake.waiting -= len(batch.commands)
-            self._refuse(batch, refusal, refusal)
+        for queue in (self._reads.waiting, self._waiting):
+            while queue and self._is_late(queue[0]):
+                batch = queue.popleft()
+                self.intake.waiting -= len(batch.commands)
+                self._refuse(batch, refusal, refusal)
         self._wake()
 
     def _refuse(

@@ -16,6 +16,7 @@ from collections import Counter
 import msgspec
 
 from comitia.kernel import NodeId
+from comitia.kernel.codec import MALFORMED
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.node.tls.key_history import KeyHistory, Period
@@ -29,6 +30,8 @@ MAX_BYTES = 4 << 20
 """The limit of a message: about 25,000 periods of four replicas."""
 PAUSES_MS = 500, 60_000
 """The first and the longest pause before a replica repeats its message, which may be lost."""
+DECODING_COST = 8
+"""For the throttle, each byte of a message counts this many times."""
 COUNT_MS = 500
 """The least time between two counts, so that a liar's messages cost little."""
 
@@ -48,6 +51,7 @@ class HistoryExchange:
         certificate = self._keyring.certificates.get(src)
         if certificate and payload.startswith(PREFIX) and len(payload) <= MAX_BYTES:
             self._received[src] = public_in(certificate), payload
+            self._host.peers.throttle.bytes.charge(src, DECODING_COST * len(payload))
 
     def poll(self) -> None:
         """Learn the periods that enough members have sent, and send this replica's if it is due."""
@@ -80,5 +84,5 @@ class HistoryExchange:
 def _periods_in(message: bytes) -> set[Period]:
     try:
         return msgspec.msgpack.decode(message.removeprefix(PREFIX), type=set[Period])
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except MALFORMED:
         return set()

@@ -21,6 +21,7 @@ from collections.abc import Mapping
 import msgspec
 
 from comitia.kernel import NodeId, Propose, Record
+from comitia.kernel.codec import MALFORMED
 from comitia.node.application_interface import Application, HostAPI
 from comitia.node.clocks import elapsed_ms
 from comitia.protocols.pbft import PbftReplica
@@ -31,6 +32,8 @@ _ORIGIN = int.from_bytes(CERTIFIED_PREFIX[2:])
 _STATEMENT_PREFIX = VOTE_PREFIX + b"\xc1level"
 FIRST_CERTIFIED_LEVEL = 5
 """Versions below this level know no certificates, and their replicas stay at level 1."""
+MAX_CERTIFICATE_BYTES = 1 << 16
+"""Enough for the signatures of 800 replicas."""
 ANNOUNCE_MS = 200
 """The time between two announcements of a signature, while the level is not recorded."""
 SIGNATURE_LIFE_MS = 2000
@@ -58,11 +61,11 @@ def encode_certificate(level: int, signatures: Mapping[NodeId, bytes]) -> bytes:
 
 def decode_certificate(operation: bytes) -> LevelCertificate | None:
     """Return the certificate in `operation`, or None unless `encode_certificate` has made it."""
-    if not operation.startswith(CERTIFIED_PREFIX):
+    if not operation.startswith(CERTIFIED_PREFIX) or len(operation) > MAX_CERTIFICATE_BYTES:
         return None
     try:
         found: LevelCertificate = msgspec.msgpack.decode(operation, type=_Entry)[-1]
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except MALFORMED:
         return None
     return found if encode_certificate(found.level, dict(found.signatures)) == operation else None
 

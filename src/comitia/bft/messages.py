@@ -23,6 +23,14 @@ LEVEL = 1
 """The feature level at which replicas begin; `comitia.bft.level_certificate` raises it."""
 SEQUENCE_BITS = 20
 """The low bits of a timestamp hold the batch's sequence number; the others, its incarnation."""
+DIGEST_BYTES = 32
+"""The number of bytes of a digest."""
+MAX_VOTE_BYTES = 64
+"""A tentative reply's vote has three numbers."""
+MAX_QUERY_COMMANDS = 1 << 16
+"""Replicas ignore a query with more read-only commands; its client then has them ordered."""
+MAX_MEMBERSHIP_BYTES = 1 << 18
+"""The limit of an encoded `Membership`, which needs at most 512 bytes for a replica."""
 
 
 class ReplicaQuery(Record):
@@ -32,7 +40,7 @@ class ReplicaQuery(Record):
 
     timestamp: int
     """The timestamp of the request; negative for read-only commands, which are not ordered."""
-    commands: Sequence[Sequence[bytes]] = ()
+    commands: Annotated[Sequence[Sequence[bytes]], msgspec.Meta(max_length=MAX_QUERY_COMMANDS)] = ()
     time_ms: Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)] = 0
     """The time at which read-only commands judge whether keys have expired."""
     epoch: int = 0
@@ -75,7 +83,7 @@ class ReplicaReply(Record):
     """A replica's answer to a client's request or query."""
 
     timestamp: int
-    digest: bytes
+    digest: Annotated[bytes, msgspec.Meta(max_length=DIGEST_BYTES + MAX_VOTE_BYTES)]
     """The digest of the replies, or empty if there are none: the request's incarnation has ended,
     or a read must be ordered like a write.  For tentative replies, a vote follows the digest: the
     configuration, view and sequence number under which the request has prepared.
@@ -86,7 +94,7 @@ class ReplicaReply(Record):
     """The latest incarnation of this client that the replica knows."""
     now_ms: int
     """The time of the replica's wall clock."""
-    size: int = 0
+    size: Annotated[int, msgspec.Meta(ge=0)] = 0
     """The size of the replies in bytes, even if another replica sends them."""
     lapsed: bool = False
     """Whether the replica holds expired keys, or did at the last request; each request removes
@@ -142,10 +150,6 @@ def pack(replies: Sequence[Reply]) -> bytes:
         kept.append(reply if fits else TOO_LONG)
         room -= size if fits else 0
     return pack_replies(kept)
-
-
-DIGEST_BYTES = 32
-"""The number of bytes of a digest."""
 
 
 def digest(replies: bytes) -> bytes:

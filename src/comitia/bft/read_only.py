@@ -10,6 +10,7 @@ go through consensus like writes.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from comitia.bft.messages import ReplicaQuery, ReplicaReply, encode
@@ -18,6 +19,7 @@ from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
+from comitia.node.transport import frames
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.outcome import ReplyCallback
 
@@ -42,14 +44,14 @@ class ReadOnlyRequests:
         """
         self._replica_set = replica_set
         self._ask, self._answer, self._order = ask, answer, order
-        self.waiting: PendingBatch | None = None
+        self.waiting: deque[PendingBatch] = deque()
         """The reads that were not sent yet."""
         self._asked: PendingBatch | None = None
         self._replicas = 0
         self._number = 0
         self._votes = ReplyQuorum(replica_set.quorum)
         self._timer: asyncio.TimerHandle | None = None
-        self.answered = 0
+        self.answered = self.reply_bytes = 0
 
     def add(
         self, commands: Sequence[Command], size: int, done: ReplyCallback, now_ms: int, before: int
@@ -59,23 +61,22 @@ class ReadOnlyRequests:
         `before` is the number of bytes that were queued or sent earlier and are still unanswered.
         The timeout of `commands` is extended by the time needed to transfer that many bytes.
         """
-        if self.waiting is None:
-            self.waiting = PendingBatch(now_ms, before)
-        self.waiting.add(commands, size, done)
+        if not self.waiting or not self.waiting[-1].has_room(size):
+            self.waiting.append(PendingBatch(now_ms, before))
+        self.waiting[-1].add(commands, size, done)
 
     @property
     def due(self) -> bool:
         """Return whether reads are waiting and no query is in flight."""
-        return self.waiting is not None and self._asked is None
+        return bool(self.waiting) and self._asked is None
 
     def begin(self, replicas: int, time_ms: int) -> None:
-        """Broadcast the queued reads as one read-only query.
+        """Broadcast the first batch of reads as one read-only query.
 
         `replicas` is the number of connected replicas.  If that is less than a quorum, no query is
         sent; the reads then go through consensus, as writes do.
         """
-        assert self.waiting is not None
-        self._asked, self.waiting, self._replicas = self.waiting, None, replicas
+        self._asked, self._replicas = self.waiting.popleft(), replicas
         if replicas < self._replica_set.quorum:
             self._fall_back()
             return
@@ -83,12 +84,13 @@ class ReadOnlyRequests:
         while self._replica_set.is_suspected(self._number):
             self._number -= 1
         self._votes = ReplyQuorum(self._replica_set.quorum)
+        epoch = self._replica_set.epoch
+        query = encode(ReplicaQuery(self._number, self._asked.commands, time_ms, epoch))
+        if len(query) > frames.CLIENT_LIMIT:
+            self._fall_back()  # the gateway refuses it
+            return
         self._wait()
-        self._ask(
-            encode(
-                ReplicaQuery(self._number, self._asked.commands, time_ms, self._replica_set.epoch)
-            )
-        )
+        self._ask(query)
 
     def _wait(self, size: int = 0) -> None:
         """Restart the timeout of the read-only query in flight.
@@ -112,6 +114,7 @@ class ReadOnlyRequests:
         packed = self._votes.add(src, reply)
         if packed:
             self.answered += 1
+            self.reply_bytes += len(packed)
             self._answer(self._end(), unpack_replies(packed))
         elif self._votes.agreed:
             if not agreed:

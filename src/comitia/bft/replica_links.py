@@ -232,7 +232,9 @@ class ReplicaLinks(LinkOwner):
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """Pass a message from replica `src` to the gateway."""
+        before = self.gateway.accepted_bytes
         self.gateway.on_told(src, payload)
+        self.links.throttle.bytes.refund_replicas(self.gateway.accepted_bytes - before)
 
     def on_unknown_key(self, peer: NodeId) -> None:
         """Ask the other replicas at once whether `peer` has a new key."""

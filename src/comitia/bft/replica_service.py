@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Literal, NamedTuple
-
-import msgspec
 
 from comitia._deprecated.service_members import ReleasedServiceMembers
 from comitia.bft.agreed_time import TOLERANCE_MS
@@ -26,11 +24,13 @@ from comitia.bft.messages import (
     pack,
     timestamp,
 )
+from comitia.bft.pending_reads import PendingReads
 from comitia.bft.receipt_signatures import ReceiptSigner
 from comitia.bft.record_keeper import RecordKeeper
 from comitia.bft.replica_tracking import designated_replier
 from comitia.bft.replica_votes import ReplicaVoter, apply_vote, decode_vote
 from comitia.kernel import NodeId, Propose, Request, Slot
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.exactly_once import (
     NOT_KEPT,
     RawBatch,
@@ -44,6 +44,7 @@ from comitia.machines.state_machine import Command, StateMachine, is_due_for
 from comitia.node.application_interface import HostAPI
 from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
+from comitia.node.transport.throttle import Throttle
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft.messages import Attestation, Dispute, ReadOnly
 from comitia.protocols.pbft.record import Approve
@@ -53,6 +54,10 @@ from comitia.service.replicated import ReplicatedService
 
 MAX_DISPUTES = 8
 """The most reports of false replies that a replica verifies in one turn; clients repeat them."""
+FREE_QUERIES = 3
+"""A correct client may ask this often for the replies to one request, or for its receipt."""
+READ_FRAMES = 1 / 16
+"""What an unanswered read costs its client in the throttle; a slow replica skips many."""
 SMALL_REPLY_BYTES = 1 << 10
 """Every replica sends replies up to this size in full, and not only their digest."""
 MAX_CLOCK_SKEW_MS = 86_400_000
@@ -135,9 +140,9 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         deadline_ms: int = TIMEOUT_MS,
     ) -> None:
         super().__init__(machine, reads, deadline_ms)
-        self._new_reads: list[tuple[NodeId, ReplicaQuery]] = []  # received in this turn
-        # The reads that wait for the node's permission, by the token of their `ReadOnly`.
-        self._pending_reads: dict[int, list[tuple[NodeId, ReplicaQuery]]] = {}
+        self._pending_reads = PendingReads(self._reads.new_token)
+        self._throttle = Throttle()  # until `attach`
+        self._queries: Counter[NodeId] = Counter()  # of each client, about its latest request
         self._disputes: deque[Dispute] = deque(maxlen=MAX_DISPUTES)
         self._tentative: dict[Slot, TentativeBatch] = {}
         self._receipts = ReceiptSigner()
@@ -220,6 +225,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
+        self._throttle = host.peers.throttle
         self._refuse_own_writes()
         node = host.node
         if isinstance(node, PbftReplica):
@@ -230,6 +236,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             node.permits = partial(is_authorized, voter=self._voter, certifier=self._certifier)
 
     def apply(self, slot: Slot, value: bytes) -> None:
+        self._throttle.bytes.refund_replicas(len(value))
         early = self._tentative.pop(slot, None)
         if early is not None:
             assert early.value == value, f"slot {slot} was foreseen to be another batch"
@@ -251,6 +258,9 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         super().apply(slot, value)
         if is_new and self.sessions.replies(*number) is not None:
             self._receipts.on_executed(batch, slot, self.sessions.time_ms)
+            self._queries.pop(batch.origin, None)
+            self._throttle.frames.refund(batch.origin, 2)  # it may have repeated the request
+            self._throttle.bytes.refund(batch.origin, len(value))
 
     def _reply_to_client(self, batch: RawBatch | None) -> None:
         """Send the replies to the executed `batch` to the gateway (PBFT client) that submitted it.
@@ -329,20 +339,33 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             return
         try:
             ask: ReplicaQuery = decode_query(payload)
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except MALFORMED:
             return  # a malformed query gets no answer
         if ask.dispute:
-            self._disputes.append(Dispute(ask.dispute))
-            self.host.wake()
+            if len(ask.dispute) <= len(self.host.view.voters):
+                self._throttle.frames.charge(src, len(ask.dispute))
+                self._disputes.append(Dispute(ask.dispute))
+                self.host.wake()
         elif ask.timestamp == MEMBERSHIP_QUERY:
             self._send_membership(src)
         elif ask.wants_receipt:
+            self._charge_query(src, ask.timestamp)
             self._send_receipt(src, ask.timestamp)
         elif ask.commands:
-            self._new_reads.append((src, ask))
+            self._throttle.frames.refund(src, 1 - READ_FRAMES)
+            self._pending_reads.add(src, ask, len(payload))
             self.host.wake()
         else:
+            self._charge_query(src, ask.timestamp)
             self._send_result(src, ask.timestamp, True)
+
+    def _charge_query(self, client: NodeId, timestamp: int) -> None:
+        """A short query makes this replica encode and hash all replies to a request again."""
+        self._queries[client] += 1
+        if self._queries[client] <= FREE_QUERIES:
+            self._throttle.frames.refund(client, 1)
+        elif replies := self.sessions.replies(client, *batch_of(timestamp)):
+            self._throttle.bytes.charge(client, len(pack(replies)))
 
     # Read-only requests: section 5.1.
 
@@ -356,16 +379,14 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             requests += self._keeper.adoption()
         requests += self._disputes
         self._disputes.clear()
-        came, self._new_reads = self._new_reads, []
-        for epoch in sorted({ask.epoch for _, ask in came}):
-            token = self._reads.new_token()
-            self._pending_reads[token] = [(src, ask) for src, ask in came if ask.epoch == epoch]
-            requests.append(ReadOnly(token, epoch))
+        requests += self._pending_reads.requests()
         return requests
 
     def answered(self, request: Request, result: object) -> None:
         if isinstance(request, ReadOnly):
-            for client, ask in self._pending_reads.pop(request.token):
+            for client, ask, size in self._pending_reads.take(request):
+                self._throttle.frames.refund(client, READ_FRAMES)
+                self._throttle.bytes.refund(client, size)
                 self._answer_read(client, ask)
         elif not isinstance(request, Approve):
             super().answered(request, result)
@@ -373,7 +394,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
     def refused(self, request: Request, reason: str) -> None:
         if isinstance(request, ReadOnly):
             # Other replicas answer, or the client has the read ordered.
-            del self._pending_reads[request.token]
+            self._pending_reads.take(request)
         elif isinstance(request, Propose) and decode_certificate(request.value) is not None:
             pass  # no member has sent this batch; the certifier repeats it
         elif isinstance(request, Approve) and self._keeper is not None:

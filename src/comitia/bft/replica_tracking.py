@@ -18,10 +18,9 @@ from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import TypeVar
 
-import msgspec
-
-from comitia.bft.messages import Membership, ReplicaInfo, decode_membership
+from comitia.bft.messages import MAX_MEMBERSHIP_BYTES, Membership, ReplicaInfo, decode_membership
 from comitia.kernel import NodeId
+from comitia.kernel.codec import MALFORMED
 from comitia.node.config import ConfigError
 from comitia.node.tls.keyring import MEMBERS
 from comitia.protocols.pbft.state import max_faulty
@@ -120,9 +119,11 @@ class ReplicaSet:
         Once f + 1 replicas report the same first or newer membership, adopt it and return the
         replicas that it adds.  Until then return None.
         """
+        if packed is None or len(packed) > MAX_MEMBERSHIP_BYTES:
+            return None
         try:
-            reply = decode_membership(packed or b"")
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+            reply = decode_membership(packed)
+        except MALFORMED:
             return None
         self._answers[src] = reply
         found = self._agreed(

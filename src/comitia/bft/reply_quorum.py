@@ -5,13 +5,20 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Annotated
 
 import msgspec
 
 from comitia.bft.messages import DIGEST_BYTES, ReplicaReply, digest
 from comitia.kernel import NodeId
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.reply import Reply
+from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.outcome import Outcome, Unknown
+
+# Decoded, short items take many times their size.  An audited call has a reply and two digests.
+_ObjectReply = bytes | int | Annotated[list[bytes], msgspec.Meta(max_length=3)]
+_ObjectReplies = Annotated[list[_ObjectReply], msgspec.Meta(max_length=MAX_BATCH)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +61,7 @@ class ReplyQuorum:
         if reply.replies is not None:
             self._replies[src] = digest(reply.replies), reply.replies
         of = reply.digest[:DIGEST_BYTES]
-        if not of or not self._is_certified(of):
+        if len(of) < DIGEST_BYTES or not self._is_certified(of):
             return None
         self._right = of
         # Take the smallest size: an understated one only makes the client retry sooner.
@@ -151,7 +158,7 @@ class ReplyQuorum:
 def _object_replies(packed: bytes, commands: int) -> list[Reply]:
     """Decode one replica's unverified replies; empty unless all are those of an object."""
     try:
-        replies = msgspec.msgpack.decode(packed, type=list[bytes | int | list[bytes]])
-    except (msgspec.MsgspecError, ValueError):
+        replies = msgspec.msgpack.decode(packed, type=_ObjectReplies)
+    except MALFORMED:
         return []
     return list(replies) if len(replies) == commands else []

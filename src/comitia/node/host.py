@@ -61,8 +61,8 @@ from comitia.system.addresses import Address
 from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 
-INBOX = 10_000
-"""The inputs that may wait for the disk before the host stops reading from peers."""
+INBOX, INBOX_BYTES = 10_000, frames.LIMIT
+"""The inputs and bytes that may wait for the disk before the host stops reading from peers."""
 
 BACKLOG = 1000
 """With more effects than this waiting to run, the node takes no new input."""
@@ -131,6 +131,7 @@ class Host(Delivery):
         self.clocks = Clocks(self, directory)
         self._restore_thread = IOThread("restoring")
         self._inbox: list[Input] = []
+        self._inbox_bytes = 0
         self._has_urgent_input = False  # some input in the inbox needs a turn at once
         self._turn_scheduled = self._in_turn = False
         self._awaiting_disk = False  # no turn is useful until the disk has finished its write
@@ -369,6 +370,10 @@ class Host(Delivery):
             except DecodeError as error:
                 raise FrameError(str(error)) from error
             self.enqueue_message(src, message)
+            self._inbox_bytes += len(payload)
+            if self._inbox_bytes >= INBOX_BYTES:
+                self.links.pause(paused=True)
+                self.wake()
         elif kind == frames.APPLICATION:
             self.application.application_message(src, payload)
             self.wake()
@@ -522,8 +527,9 @@ class Host(Delivery):
 
     def _process_inbox(self, ends_turn: bool = True) -> None:
         inbox, self._inbox, self._has_urgent_input = self._inbox, [], False
-        if len(inbox) >= INBOX:
+        if len(inbox) >= INBOX or self._inbox_bytes >= INBOX_BYTES:
             self.links.pause(paused=False)
+        self._inbox_bytes = 0
         self._turn_unfinished = not ends_turn
         if ends_turn:
             inbox.append((self.node.on_turn, ()))
@@ -585,7 +591,7 @@ class Host(Delivery):
         Input that nobody would resend stays in the queue: the node's start event, expired timers,
         and `Clients` requests (which give the node the clients' public keys).
         """
-        inbox, self._inbox = self._inbox, []
+        inbox, self._inbox, self._inbox_bytes = self._inbox, [], 0
         self.links.pause(paused=False)
         for step, arguments in inbox:
             if step in (self._fire_timer, self.node.on_start) or isinstance(arguments[0], Clients):

@@ -12,6 +12,7 @@ from comitia.node.tls.keyring import Keyring, RecordedKeys
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import MemoryReport, PeerReport
+from comitia.node.transport.throttle import Throttle
 from comitia.system.addresses import Address
 
 
@@ -39,6 +40,11 @@ class Peers:
     def connected(self) -> list[NodeId]:
         """The peers to which this member can send."""
         return self._links.connected
+
+    @property
+    def throttle(self) -> Throttle:
+        """Limits what this member reads from each Byzantine replica or client."""
+        return self._links.throttle
 
     @property
     def _members(self) -> tuple[NodeId, ...]:

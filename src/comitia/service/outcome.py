@@ -30,6 +30,7 @@ class Reason(Enum):
     DISK_FAILS = "the log takes no writes, and deleting data would not help"
     ELSEWHERE = "this member serves no writes: a gateway does"
     OUTDATED = "some member runs an older version that does not know this command"
+    TOO_LARGE = "the protocol cannot order a request of this size"
 
     @property
     def passes(self) -> bool:
@@ -37,7 +38,13 @@ class Reason(Enum):
         return self not in _PERMANENT
 
 
-_PERMANENT = (Reason.NOT_A_MEMBER, Reason.DISK_FULL, Reason.ELSEWHERE, Reason.OUTDATED)
+_PERMANENT = (
+    Reason.NOT_A_MEMBER,
+    Reason.DISK_FULL,
+    Reason.ELSEWHERE,
+    Reason.OUTDATED,
+    Reason.TOO_LARGE,
+)
 
 
 @dataclass(frozen=True, slots=True)

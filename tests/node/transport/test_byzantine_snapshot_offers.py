@@ -24,6 +24,7 @@ from comitia.node.transport.snapshot_transfer import (
     _decode_chunk,
     _encode,
 )
+from comitia.node.transport.throttle import Throttle
 
 
 class Wire:
@@ -31,6 +32,7 @@ class Wire:
 
     def __init__(self, lies: bool) -> None:
         self.byzantine, self.said = lies, []  # type: ignore[var-annotated]
+        self.throttle = Throttle(lambda: 1)
 
     def send(self, to: int, kind: int, payload: bytes) -> bool:
         self.said.append((to, kind))
@@ -92,7 +94,9 @@ class Network:
             asyncio.get_running_loop().call_soon(hear, id, kind, payload)
             return True
 
-        return SimpleNamespace(byzantine=True, send=send, flush=lambda: None)
+        return SimpleNamespace(
+            byzantine=True, throttle=Throttle(lambda: 1), send=send, flush=lambda: None
+        )
 
 
 def turn_a_byte(chunk: Chunk) -> Chunk:
@@ -158,6 +162,28 @@ def test_a_false_piece_is_known_at_once_and_another_member_sends_the_rest(
     assert list(read_chunks(snapshot_path(tmp_path / "1", 7))) == CHUNKS
 
 
+def test_a_liar_that_keeps_offering_the_same_snapshot_interrupts_no_download(
+    tmp_path: Path,
+) -> None:
+    arrived: list[Any] = []
+
+    async def play() -> None:
+        network = network_in(tmp_path, arrived)
+
+        def offer_too(chunk: Chunk) -> Chunk:
+            network.members[1].on_frame(3, frames.OFFER, _encode(Offer(chunk.snapshot, b"state")))
+            return chunk
+
+        network.lie = offer_too
+        network.members[2].send(1, b"state", 7)
+        await until(lambda: bool(arrived))
+        for each in network.members.values():
+            await each.close()
+
+    asyncio.run(play())
+    assert arrived == [(2, True)]
+
+
 def test_a_snapshot_that_could_not_be_read_is_sent_when_it_can(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -199,7 +225,8 @@ def test_who_needed_no_snapshot_is_sent_the_next_that_it_needs(tmp_path: Path) -
         shutil.copy(snapshot_path(tmp_path / "3", 7), snapshot_path(tmp_path / "3", 9))
 
         def sent() -> bool:
-            network.members[3].send(1, b"new", 9)
+            if not arrived:
+                network.members[3].send(1, b"new", 9)
             return bool(arrived)
 
         network.members[3].send(1, b"old", 7)
@@ -211,7 +238,11 @@ def test_who_needed_no_snapshot_is_sent_the_next_that_it_needs(tmp_path: Path) -
     assert arrived == [(3, True)]
 
 
-def test_who_goes_on_with_the_snapshot_of_another_leaves_nothing_of_its_own(tmp_path: Path) -> None:
+def test_who_goes_on_with_the_snapshot_of_another_leaves_nothing_of_its_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.STALLED_S", 0)
+
     async def play() -> None:
         wire: Any = Wire(lies=True)
         transfers = SnapshotTransfers(wire, tmp_path, lambda *_: None, lambda src, message: message)
@@ -221,7 +252,7 @@ def test_who_goes_on_with_the_snapshot_of_another_leaves_nothing_of_its_own(tmp_
         await transfers.close()
 
     asyncio.run(play())
-    assert [path.name for path in tmp_path.iterdir()] == [f"{9:016x}-from-3.receiving"]
+    assert [path.name for path in tmp_path.iterdir()] == [f"{9:016x}-from-2.receiving"]
 
 
 def test_a_snapshot_is_declined_at_once_when_the_receiver_has_come_as_far(tmp_path: Path) -> None:

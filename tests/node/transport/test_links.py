@@ -23,6 +23,7 @@ from comitia.node.transport.address_book import AddressBook, AddressBookError, A
 from comitia.node.transport.frames import FrameError, FrameReader
 from comitia.node.transport.handshake import Handshake, HandshakeError, objection
 from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_connection import OutboundConnection
 from comitia.system.addresses import Address
 
 pytestmark = [pytest.mark.usefixtures("quick_disk"), pytest.mark.heavy]
@@ -389,3 +390,19 @@ def test_links_close_although_somebody_dials_in_at_that_very_moment(tmp_path: Pa
             await links.close()
 
     asyncio.run(scene())
+
+
+def test_a_message_beyond_a_frame_or_beyond_the_queue_is_dropped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(frames, "LIMIT", 1000)
+    monkeypatch.setattr("comitia.node.transport.links.QUEUE_BYTES", 1500)
+
+    async def main() -> None:
+        links = PeerLinks(ME, AddressBook(tmp_path / "book", []))
+        links._outbound[2] = OutboundConnection(links, 2)
+        links._outbound[2].ready = True
+        sent = [links.send(2, frames.MESSAGE, bytes(size)) for size in (1001, 1000, 1000, 1)]
+        assert sent == [False, True, True, False] and links.dropped[2] == 2
+
+    asyncio.run(main())

@@ -66,7 +66,7 @@ class ObjectClient:
 def reply_or_error(answer: outcome.Outcome) -> Reply | Exception:
     """Turn the gateway's failures into the exceptions that programs know."""
     if isinstance(answer, outcome.NotExecuted):
-        return TryAgain(answer.text)
+        return (TryAgain if answer.reason.passes else NotExecuted)(answer.text)
     if isinstance(answer, outcome.Unknown):
         return OutcomeUnknown(answer.text)
     return answer

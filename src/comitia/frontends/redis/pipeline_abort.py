@@ -67,6 +67,7 @@ CODES = {
     Reason.DISK_FAILS: "MISCONF",
     Reason.ELSEWHERE: "MISCONF",
     Reason.OUTDATED: "ERR",
+    Reason.TOO_LARGE: "ERR",
 }
 """The error codes that tell Redis clients why a command was not executed."""
 

@@ -117,6 +117,16 @@ def read_or_create(directory: Path) -> DiskIdentity:
     return disk_identity
 
 
+def bounded_disk(disk: Disk) -> Disk:
+    """Cut the IDs in `disk`, which a Byzantine peer may have chosen, to their usual length."""
+    return replace(disk, id=disk.id[:ID_BYTES], life=disk.life[:ID_BYTES])
+
+
+def bounded_disks(known: Iterable[tuple[NodeId, Disk]]) -> tuple[tuple[NodeId, Disk], ...]:
+    """Apply `bounded_disk` to the disk of each member."""
+    return tuple((id, bounded_disk(disk)) for id, disk in known)
+
+
 def _warn_if_alone(node: NodeId, stored: DiskIdentity, founders: Collection[NodeId]) -> None:
     """Warn if the configuration lists other members, although `node` began a cluster alone and has
     met no other member.  It then acknowledges writes that no other machine has.
@@ -174,6 +184,10 @@ class AdmissionGate:
             )
         if signed and not disk_identity.cluster:
             disk_identity = replace(disk_identity, cluster=cluster_id(identity.cluster, ()))
+        if signed:  # earlier versions have stored whatever a peer sent
+            after = tuple(disk[:ID_BYTES] for disk in disk_identity.after)
+            known = bounded_disks(disk_identity.known)
+            disk_identity = replace(disk_identity, known=known, after=after)
         _warn_if_alone(identity.node, disk_identity, founders)
         self.disks_at_start = disk_identity.known
         """The other members' disks as this member knew them when the process started."""
@@ -190,6 +204,8 @@ class AdmissionGate:
         self._magic = (directory / datadir.IDENTITY).read_bytes()[: len(MAGIC)]
         self._closed = False
         self._saved_s = 0.0
+        self.blocking_saves = 0
+        """How often the event loop has waited for the identity file."""
         self.io_thread = IOThread("identity")
         self.admitted = asyncio.Event()
         """Set once this node may take part."""
@@ -553,6 +569,7 @@ class AdmissionGate:
         """
         disk_identity = self.admission.identity
         if disk_identity != self._saved and not self.renumbered.is_set() and not self._closed:
+            self.blocking_saves += 1
             try:
                 self.io_thread.run_blocking(lambda: self._write(disk_identity))
                 self._saved = disk_identity

@@ -19,6 +19,11 @@ from comitia.system.fsync import sync, sync_directory
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
+MAX_HOST_BYTES = 255
+"""The longest name in the DNS."""
+MAX_STAMP = 1 << 62
+"""Leaves room for later stamps within the 64 bits of their encoding."""
+
 
 class AddressEntry(Record):
     """The address of one node."""
@@ -64,7 +69,8 @@ class AddressBook:
         self.io_thread = IOThread("address book")
         self._stored = path.read_bytes() if path.exists() else None
         if self._stored is not None:
-            self._entries = {entry.id: entry for entry in decode(self._stored)}
+            # Earlier versions have stored whatever a Byzantine replica or client sent.
+            self._entries = {each.id: bounded(each) for each in decode(self._stored) if each.id > 0}
         for entry in configured:
             existing = self._entries.get(entry.id)
             if existing is None or existing.stamp == 0:
@@ -187,6 +193,21 @@ class AddressBook:
         temporary.rename(self._path)
         self._stored = encode(entries)
         sync_directory(self._path.parent)
+
+
+def bounded(entry: AddressEntry) -> AddressEntry:
+    """Cut `entry`, which a Byzantine node may have made, to what a correct one can hold."""
+    return replace(
+        entry,
+        peer=_bounded_address(entry.peer),
+        http=entry.http and _bounded_address(entry.http),
+        former=entry.former and _bounded_address(entry.former),
+        stamp=min(entry.stamp, MAX_STAMP),
+    )
+
+
+def _bounded_address(address: Address) -> Address:
+    return replace(address, host=address.host.encode()[:MAX_HOST_BYTES].decode(errors="ignore"))
 
 
 def _merge(existing: AddressEntry, entry: AddressEntry) -> AddressEntry:

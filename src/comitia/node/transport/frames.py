@@ -28,6 +28,8 @@ RELAY = 17
 
 LIMIT = MAX_MESSAGE_BYTES
 """The largest payload."""
+CLIENT_LIMIT = LIMIT // 8
+"""The largest payload from a client."""
 HANDSHAKE_LIMIT = 1 << 16
 """The largest payload before the other side has identified itself."""
 

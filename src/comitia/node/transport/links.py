@@ -13,7 +13,7 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Iterable
-from typing import Protocol
+from typing import Any, Protocol
 
 from comitia.kernel import NodeId
 from comitia.kernel.admission import SourceCluster
@@ -43,6 +43,8 @@ from comitia.node.transport.peer_connection import (
     RelayHandler,
 )
 from comitia.node.transport.peer_status import PeerReport, ReportError
+from comitia.node.transport.throttle import HANDSHAKE_FRAMES, SYNC_FRAMES, Throttle
+from comitia.node.transport.untrusted import FRAME_LIMITS, bounded_report
 from comitia.system import random
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
@@ -51,8 +53,10 @@ from comitia.system.periodic import PeriodicTimer
 
 QUEUE_BYTES, QUEUE_MEMORY_DIVISOR = 64 << 20, 16
 """The send queue of a peer holds at most `QUEUE_BYTES`, and at most 1/`QUEUE_MEMORY_DIVISOR` of the
-process's memory; further messages are dropped.
+process's memory; further messages are dropped.  That of a client holds `frames.CLIENT_LIMIT`.
 """
+MAX_WARNINGS = 256
+"""The most warnings that are remembered; a caller can claim any ID."""
 PING_S = 1.0
 MAX_FAILED_DIALS = 3
 """A peer counts as down after this many failed connection attempts in a row."""
@@ -144,6 +148,8 @@ class PeerLinks:
             keyring.on_change.append(self._on_keyring_change)
         self.byzantine = keyring is not None and keyring.byzantine
         """Whether peers may be Byzantine, so that their reports about other nodes are ignored."""
+        self.throttle = Throttle(lambda: len(self._dial_tasks) // 3)
+        self._enforced_throttle = self.throttle if self.byzantine else None
         self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_MEMORY_DIVISOR)
         self.nonce = random.token_bytes(16)
         self.unidentified: dict[InboundConnection, None] = {}  # in the order of their arrival
@@ -197,7 +203,10 @@ class PeerLinks:
         if listen is not None and self.keyring is not None:
             tls = self.keyring.context(server_side=True)
             self._server = TlsListener(
-                listen, lambda: InboundConnection(self), tls, self.keyring.optional
+                listen,
+                lambda: InboundConnection(self, self._enforced_throttle),
+                tls,
+                self.keyring.optional,
             )
         elif listen is not None:
             loop = asyncio.get_running_loop()
@@ -245,16 +254,22 @@ class PeerLinks:
     def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
         """Queue a frame for `to` until `flush`; return False if it was dropped."""
         connection: PeerConnection | None = (self._outbound if to > 0 else self._inbound).get(to)
+        if len(payload) > frames.LIMIT:
+            reason = f"one of kind {kind} exceeds {frames.LIMIT} bytes"
+            self._warn_once("message dropped", to, reason, bytes=len(payload))
+            connection = None
+        room = self._queue_bytes if to > 0 else frames.CLIENT_LIMIT
         if (
             connection is None
             or not connection.ready
-            or connection.buffered_bytes() > self._queue_bytes
+            or connection.buffered_bytes() + connection.unsent_bytes > room
         ):
             self.dropped[to] += 1
             return False
         if not connection.unsent_frames:
             self._unflushed.append(connection)
         connection.unsent_frames.append(frames.frame(kind, payload))
+        connection.unsent_bytes += len(payload)
         self.sent_frames += 1
         self.sent_bytes += len(payload)
         return True
@@ -372,7 +387,7 @@ class PeerLinks:
         """Connect to `peer`, and wait until the connection is lost; return whether its handshake
         succeeded.
         """
-        outbound = OutboundConnection(self, peer)
+        outbound = OutboundConnection(self, peer, self._enforced_throttle)
         self._dial_results.on_dial(peer, address)
         plaintext = self.keyring is None or peer in self._plaintext_peers
         tls = None if plaintext or self.keyring is None else self.keyring.context(server_side=False)
@@ -424,7 +439,7 @@ class PeerLinks:
         if self.identity.node < 0:
             self.on_refused(peer, unknown_client_advice(self.identity.node, peer))
         self._hung_up.add(peer)
-        if isinstance(self.keyring, Keyring) and len(self._hung_up) > len(self._dial_tasks) // 3:
+        if isinstance(self.keyring, Keyring) and len(self._hung_up) > self.throttle.max_faulty():
             self._hung_up.clear()
             self.keyring.try_another_key()
 
@@ -463,11 +478,16 @@ class PeerLinks:
     def _merge_addresses(self, src: NodeId, entries: Iterable[AddressEntry]) -> None:
         """Merge the address entries that the peer `src` has sent into the address book.
 
-        If peers may be Byzantine, accept only the entry for `src` itself.
+        If peers may be Byzantine, accept only the entry for `src` itself, unless it is a client.
         """
-        if self.byzantine:
-            entries = [entry for entry in entries if entry.id == src and not entry.gone]
-        self.book.merge(entries, sender=src)
+        if not self.byzantine:
+            self.book.merge(entries, sender=src)
+        elif src > 0:
+            before = self.book.entries
+            own = (books.bounded(each) for each in entries if each.id == src and not each.gone)
+            self.book.merge(own, sender=src)
+            if self.book.entries != before:
+                self.throttle.frames.charge(src, SYNC_FRAMES)
 
     # Events of connections.
 
@@ -532,6 +552,11 @@ class PeerLinks:
         return is_listed_anew or not self.book.configures(peer)
 
     def check_hello(self, src: NodeId, hello: Handshake) -> str | None:
+        if self.byzantine:
+            self.throttle.advance()
+            if self.throttle.holds_back(src):
+                return f"{name_of(src)} has sent too much, and must wait"
+            self.throttle.frames.charge(src, HANDSHAKE_FRAMES)
         existing = self._inbound.get(src)
         if existing is not None and existing.nonce != hello.nonce:
             silent_s = asyncio.get_running_loop().time() - existing.last_received_s
@@ -586,8 +611,13 @@ class PeerLinks:
             report = None
         else:
             reason = self._version_refusal(src, report or PeerReport())
+        if report is not None and self.byzantine:
+            report = bounded_report(report)
         if reason is None and report is not None and self.gate is not None:
+            saves = self.gate.blocking_saves
             reason = self.gate.check_peer(src, report.introduction, dialled)
+            if self.byzantine and self.gate.blocking_saves != saves:
+                self.throttle.frames.charge(src, SYNC_FRAMES)
         self._failed_dials.pop(src, None)
         if reason is not None:
             return reason
@@ -614,6 +644,7 @@ class PeerLinks:
         reason = predecessor_advice(
             f"n{hello.identity.node} at {host}", origin, self.identity.cluster
         )
+        _make_room(self.predecessors)
         self.predecessors[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
@@ -666,6 +697,8 @@ class PeerLinks:
         self.received_bytes += len(payload)
         if src < 0 and kind not in (frames.MESSAGE, frames.APPLICATION, frames.REPORT):
             raise FrameError(f"a frame of kind {kind} from a client")
+        if self.byzantine and len(payload) > FRAME_LIMITS.get(kind, frames.LIMIT):
+            raise FrameError(f"a frame of kind {kind} and {len(payload)} bytes")
         if kind == frames.BOOK:
             try:
                 self._merge_addresses(src, books.decode(payload))
@@ -737,12 +770,18 @@ class PeerLinks:
         same `reason`.
         """
         if self._last_warnings.get((event, node)) != reason:
+            _make_room(self._last_warnings)
             self._last_warnings[event, node] = reason
             log.warning(event, node=node, reason=reason, **fields)
 
     def on_pong(self, peer: NodeId, rtt_s: float) -> None:
         smoothed = self.rtt_ms.get(peer, rtt_s * 1000)
         self.rtt_ms[peer] = smoothed + (rtt_s * 1000 - smoothed) * RTT_GAIN
+
+
+def _make_room(warnings: dict[Any, Any]) -> None:
+    if len(warnings) >= MAX_WARNINGS:
+        del warnings[next(iter(warnings))]
 
 
 def is_recent(moment_s: float) -> bool:

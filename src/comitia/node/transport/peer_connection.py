@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import deque
 from collections.abc import Callable
 from typing import Protocol, cast
 
@@ -14,6 +15,7 @@ from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import frames, handshake
 from comitia.node.transport.frames import FrameError, FrameReader
 from comitia.node.transport.handshake import Handshake, HandshakeError
+from comitia.node.transport.throttle import Throttle
 from comitia.system.logging import Logger
 
 HANDSHAKE_TIMEOUT_S = 5.0
@@ -111,12 +113,90 @@ class ConnectionOwner(Protocol):
 class PeerConnection(asyncio.Protocol):
     """A connection to a peer that buffers outgoing frames until `flush` writes them together."""
 
-    def __init__(self) -> None:
+    def __init__(self, links: ConnectionOwner, throttle: Throttle | None = None) -> None:
+        """With a `throttle`, the peer may be Byzantine."""
+        self._links, self._throttle = links, throttle
+        self.src: NodeId | None = None
+        """The node at the other end, once that is known."""
+        self.last_received_s = 0.0
+        self._reader = FrameReader()
+        self._unhandled: deque[tuple[int, bytes]] = deque()
+        self._is_paused = self._is_throttled = False
         self.transport: asyncio.Transport | None = None
         self.ready = False
         """Whether the other side accepts frames."""
         self.unsent_frames: list[bytes] = []
+        self.unsent_bytes = 0
         self._loop = asyncio.get_running_loop()
+
+    def data_received(self, data: bytes) -> None:
+        self.last_received_s = self._loop.time()
+        if self._throttle is not None and self.src is not None:
+            self._throttle.advance()
+            self._throttle.bytes.charge(self.src, len(data))
+        self._read(data)
+
+    def _read(self, data: bytes) -> None:
+        """Handle the frames that have arrived, until the peer must wait."""
+        assert self.transport is not None
+        unhandled, throttle = self._unhandled, self._throttle
+        try:
+            unhandled += self._reader.feed(data)
+            while unhandled and not self._is_throttled:
+                self._on_frame(*unhandled.popleft())
+                if throttle is not None:
+                    self._charge(throttle, 1)
+            if throttle is not None and self._reader.unfinished:
+                self._charge(throttle, 0)
+        except (FrameError, HandshakeError) as error:
+            self._links.bad_bytes += 1
+            peer = self.transport.get_extra_info("peername")
+            reason = str(error)[:MAX_REASON_BYTES]  # it may quote the frame
+            log.warning("connection closed", peer=peer, node=self.src, reason=reason)
+            self.close()
+
+    def _on_frame(self, kind: int, payload: bytes) -> None:
+        """Handle one frame.  Raises FrameError and HandshakeError."""
+        raise NotImplementedError
+
+    def _charge(self, throttle: Throttle, frame_count: int) -> None:
+        if self.src is None:
+            return
+        throttle.frames.charge(self.src, frame_count)
+        if not self._is_throttled and throttle.holds_back(self.src):
+            self._is_throttled = True
+            self._update_reading()
+            throttle.wait(self.src, self._end_throttling)
+
+    def _end_throttling(self) -> None:
+        assert self.transport is not None
+        self._is_throttled = False
+        if not self.transport.is_closing():
+            self.last_received_s = self._loop.time()  # the silence was not the peer's
+            try:
+                self._read(b"")
+            finally:
+                self._update_reading()
+
+    def pause(self, paused: bool) -> None:
+        """Pause reading from the connection if `paused` is true; otherwise resume it."""
+        self._is_paused = paused
+        self._update_reading()
+
+    def _update_reading(self) -> None:
+        assert self.transport is not None
+        if self.transport.is_closing():
+            return
+        if not self._is_paused and not self._is_throttled:
+            self.transport.resume_reading()
+        elif self.transport.is_reading():
+            self.transport.pause_reading()
+
+    def _write_unless_full(self, data: bytes, most_buffered: int) -> None:
+        """Write a ping, a pong or a report, which must not pile up if the peer reads nothing."""
+        assert self.transport is not None
+        if not self.transport.is_closing() and self.buffered_bytes() <= most_buffered:
+            self.transport.write(data)
 
     def buffered_bytes(self) -> int:
         """Return the number of bytes in the asyncio transport's write buffer.
@@ -132,11 +212,13 @@ class PeerConnection(asyncio.Protocol):
             self.unsent_frames[0] if len(self.unsent_frames) == 1 else b"".join(self.unsent_frames)
         )
         self.unsent_frames.clear()
+        self.unsent_bytes = 0
         if not self.transport.is_closing():
             self.transport.write(data)
 
     def close(self) -> None:
-        """Abort the connection, and discard unsent frames."""
+        """Abort the connection, and discard the frames that wait."""
+        self._unhandled.clear()
         if self.transport is not None:
             self.transport.abort()
 
@@ -147,17 +229,14 @@ class InboundConnection(PeerConnection):
     Answers to a client use the same connection, because nodes do not dial clients.
     """
 
-    def __init__(self, links: ConnectionOwner) -> None:
-        super().__init__()
-        self._links = links
-        self._reader = FrameReader()
-        self.src: NodeId | None = None
+    def __init__(self, links: ConnectionOwner, throttle: Throttle | None = None) -> None:
+        super().__init__(links, throttle)
         self._handshake_timer: asyncio.TimerHandle | None = None
         self.nonce = b""
         self.disk: bytes | None = None
         """The disk id of the peer; None if its version has no disk identities."""
-        self.last_received_s = self.partial_frame_s = self._keepalive_sent_s = 0.0
-        """When data last arrived; and when data last arrived that left a frame incomplete."""
+        self.partial_frame_s = self._keepalive_sent_s = 0.0
+        """When data last arrived that left a frame incomplete."""
         self._last_pong = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -181,28 +260,24 @@ class InboundConnection(PeerConnection):
             self._links.on_inbound_lost(self.src, self)
 
     def data_received(self, data: bytes) -> None:
-        assert self.transport is not None
-        self.last_received_s = self._loop.time()
-        try:
-            for kind, payload in self._reader.feed(data):
-                if self.transport.is_closing():
-                    return
-                if self.src is None and kind == frames.RELAY:
-                    self._on_relay(payload)
-                    return
-                if self.src is None:
-                    self._on_hello(kind, payload)
-                elif kind == frames.PING:
-                    self._last_pong = frames.frame(frames.PONG, payload[:PING_BYTES])
-                    self.transport.write(self._last_pong)
-                else:
-                    self._links.on_frame(self.src, kind, payload)
+        super().data_received(data)
+        if self.src is not None:
             self._send_keepalive()
-        except (FrameError, HandshakeError) as error:
-            self._links.bad_bytes += 1
-            peer = self.transport.get_extra_info("peername")
-            log.warning("connection closed", peer=peer, node=self.src, reason=str(error))
-            self.transport.abort()
+
+    def _on_frame(self, kind: int, payload: bytes) -> None:
+        assert self.transport is not None
+        if self.transport.is_closing():
+            self._unhandled.clear()
+        elif self.src is None and kind == frames.RELAY:
+            self._unhandled.clear()
+            self._on_relay(payload)
+        elif self.src is None:
+            self._on_hello(kind, payload)
+        elif kind == frames.PING:
+            self._last_pong = frames.frame(frames.PONG, payload[:PING_BYTES])
+            self._write_unless_full(self._last_pong, frames.HANDSHAKE_LIMIT)
+        else:
+            self._links.on_frame(self.src, kind, payload)
 
     def _send_keepalive(self) -> None:
         """While a large frame is arriving, resend the last pong at intervals as a keepalive.
@@ -210,25 +285,13 @@ class InboundConnection(PeerConnection):
         The peer's pings are queued behind the large frame and get no answer, so the peer would
         otherwise consider the connection dead.
         """
-        assert self.transport is not None
         if not self._reader.unfinished:
             self._keepalive_sent_s = self.last_received_s
             return
         self.partial_frame_s = self.last_received_s
-        if (
-            self.last_received_s - self._keepalive_sent_s > KEEPALIVE_INTERVAL_S
-            and not self.transport.is_closing()
-        ):
+        if self.last_received_s - self._keepalive_sent_s > KEEPALIVE_INTERVAL_S:
             self._keepalive_sent_s = self.last_received_s
-            self.transport.write(self._last_pong)
-
-    def pause(self, paused: bool) -> None:
-        """Pause reading from the connection if `paused` is true; otherwise resume it."""
-        assert self.transport is not None
-        if paused and self.transport.is_reading():
-            self.transport.pause_reading()
-        elif not paused and not self.transport.is_closing():
-            self.transport.resume_reading()
+            self._write_unless_full(self._last_pong, frames.HANDSHAKE_LIMIT)
 
     def _on_relay(self, payload: bytes) -> None:
         assert self.transport is not None
@@ -277,7 +340,7 @@ class InboundConnection(PeerConnection):
             return
         self.src, self.nonce = hello.identity.node, hello.nonce
         self.disk = handshake.disk_of(hello)
-        self._reader.limit = frames.LIMIT
+        self._reader.limit = frames.LIMIT if self.src > 0 else frames.CLIENT_LIMIT
         self._end_handshake()
         welcome = self._links.encode_handshake(self.src, hello.nonce)
         self.transport.write(frames.frame(frames.WELCOME, welcome))
@@ -288,10 +351,11 @@ class InboundConnection(PeerConnection):
 class OutboundConnection(PeerConnection):
     """A connection that this node dialled, on which it sends to one peer."""
 
-    def __init__(self, links: ConnectionOwner, peer: NodeId) -> None:
-        super().__init__()
-        self._links, self._peer = links, peer
-        self._reader = FrameReader()
+    def __init__(
+        self, links: ConnectionOwner, peer: NodeId, throttle: Throttle | None = None
+    ) -> None:
+        super().__init__(links, throttle)
+        self.src = self._peer = peer
         self.welcomed = self.answered = False
         """Whether the peer accepts this node's identity; whether it has said anything at all."""
         self.supports_reports = False
@@ -317,18 +381,7 @@ class OutboundConnection(PeerConnection):
         if not self.lost.done():
             self.lost.set_result(None)
 
-    def data_received(self, data: bytes) -> None:
-        assert self.transport is not None
-        self.last_received_s = self._loop.time()
-        try:
-            for kind, payload in self._reader.feed(data):
-                self._on_reply(kind, payload)
-        except (FrameError, HandshakeError) as error:
-            self._links.bad_bytes += 1
-            log.warning("connection closed", node=self._peer, reason=str(error))
-            self.transport.abort()
-
-    def _on_reply(self, kind: int, payload: bytes) -> None:
+    def _on_frame(self, kind: int, payload: bytes) -> None:
         self.answered = True
         if kind == frames.PONG and len(payload) == PING_BYTES:
             pinged_s = int.from_bytes(payload, "big") / 1e6
@@ -347,13 +400,15 @@ class OutboundConnection(PeerConnection):
                 raise HandshakeError(reason)
             self.ready = self.welcomed = True
             self.supports_reports, self.relays = welcome.report is not None, welcome.relays
-            self._reader.limit = frames.LIMIT
+            if self._links.identity.node < 0:  # only a client gets more than pongs here
+                self._reader.limit = frames.LIMIT
             # Ping before any message, so that the peer has a pong to repeat during a large one.
             self.ping(self._links.report())
             self._links.on_welcome(self._peer, welcome)
         elif kind == frames.REFUSED:
             reason = payload[:MAX_REASON_BYTES].decode(errors="replace")
             self._links.on_refused(self._peer, reason)
+            self.close()
         elif kind == frames.SUCCESSOR:
             self._links.on_successor(self._peer, payload[:MAX_NAME_BYTES].decode(errors="replace"))
         elif kind == frames.APPLICATION and self.ready and self._links.identity.node < 0:
@@ -385,12 +440,12 @@ class OutboundConnection(PeerConnection):
         elif self.ready:
             ping = frames.frame(frames.PING, int(now_s * 1e6).to_bytes(PING_BYTES, "big"))
             report_frame = frames.frame(frames.REPORT, report) if self.supports_reports else b""
-            self.transport.write(ping + report_frame)  # together they wake the peer once
+            self._write_unless_full(ping + report_frame, frames.LIMIT)  # they wake the peer once
 
     def send_report(self) -> None:
         """Send this node's status report to the peer, if the peer's version supports reports."""
         if self.ready and self.supports_reports and self.transport is not None:
-            self.transport.write(frames.frame(frames.REPORT, self._links.report()))
+            self._write_unless_full(frames.frame(frames.REPORT, self._links.report()), frames.LIMIT)
 
 
 def no_delay(transport: asyncio.Transport) -> None:

@@ -11,21 +11,24 @@ middle of a transfer.  It receives one snapshot at a time.
 
 If members may be Byzantine, each piece has a Merkle proof (`comitia.node.storage.merkle`).  A
 forged piece does no harm: verified pieces stay, and the next member that offers the same snapshot
-continues from there.
+continues from there.  Nobody takes over a download that makes progress, or a liar could interrupt
+every one.  Instead up to f + 1 members send side by side, of which one is correct.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Annotated, Any, BinaryIO
 
 import msgspec
 
 from comitia.kernel import NodeId, Slot
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.coverage_marks import mark
 from comitia.kernel.message import Record
 from comitia.node.storage import datadir
@@ -42,6 +45,7 @@ from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.throttle import SYNC_FRAMES
 from comitia.system import disk
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.io_thread import CLOSING_S, IOThread
@@ -51,6 +55,7 @@ WINDOW_BYTES = 1 << 20
 """The most bytes in flight to one peer, so that messages never wait long behind a snapshot."""
 STALLED_S = 1.0
 """After this time without progress, a repeated offer asks where to continue."""
+MAX_FILE_BYTES = 1 << 62
 
 log = Logger("comitia.snapshots")
 
@@ -70,7 +75,7 @@ class Chunk(Record):
 
 class Progress(Record):
     snapshot: SnapshotId
-    received_bytes: int
+    received_bytes: Annotated[int, msgspec.Meta(ge=0)]
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -162,6 +167,9 @@ class SnapshotTransfers:
         self._outgoing: dict[NodeId, OutgoingSnapshot] = {}
         self._incoming: dict[NodeId, IncomingSnapshot] = {}
         self._completed: dict[NodeId, tuple[SnapshotId, bytes]] = {}  # with their digests
+        self._furthest = 0, 0  # the slot and the offset of the furthest verified piece
+        # A Byzantine peer can ask for one snapshot again and again.
+        self._last_tree: dict[SnapshotId, MerkleTree] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.io_thread = IOThread("pieces of snapshots")
         self.verify_thread = IOThread("whole snapshots")
@@ -198,6 +206,9 @@ class SnapshotTransfers:
         outgoing = self._outgoing[to] = OutgoingSnapshot(snapshot, message, fd, directory, now_s)
         log.info("sending snapshot", node=to, slot=slot, bytes=snapshot.size)
         if self._links.byzantine:
+            self._links.throttle.frames.charge(to, SYNC_FRAMES)
+            outgoing.tree = self._last_tree.get(snapshot)
+        if not self._is_ready(outgoing):
             self._spawn(self._build_tree_and_offer(to, outgoing, os.fdopen(os.dup(fd), "rb")))
         self._send_offer(to, outgoing)
 
@@ -254,6 +265,7 @@ class SnapshotTransfers:
             self._close(outgoing.fd)
             del self._outgoing[to]  # a later `send` tries again
         else:
+            self._last_tree = {outgoing.snapshot: outgoing.tree}
             self._send_offer(to, outgoing)
             self._links.flush()
 
@@ -289,7 +301,7 @@ class SnapshotTransfers:
             else:
                 assert kind == self._progress_kind
                 self._on_progress(src, _decode_progress(payload))
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             raise FrameError(f"no frame of a snapshot: {error}") from error
 
     def _on_progress(self, src: NodeId, progress: Progress) -> None:
@@ -317,7 +329,10 @@ class SnapshotTransfers:
         if not progress.received_bytes and outgoing.newest_slot > outgoing.snapshot.slot:
             self._end_outgoing(src, outgoing)  # the next `send` begins with the newest
             return
+        first_offset = outgoing.sent
         while outgoing.sent < min(outgoing.acknowledged + WINDOW_BYTES, outgoing.snapshot.size):
+            if self._links.byzantine and outgoing.sent > first_offset:
+                self._links.throttle.frames.charge(src, 1)  # a correct peer confirms each piece
             try:
                 data = self.io_thread.run_blocking(
                     partial(os.pread, outgoing.fd, PIECE_BYTES, outgoing.sent)
@@ -360,6 +375,8 @@ class SnapshotTransfers:
 
     def _on_offer(self, src: NodeId, offer: Offer) -> None:
         snapshot = offer.snapshot
+        if not 0 <= snapshot.size < MAX_FILE_BYTES:
+            raise FrameError(f"the offer of a snapshot of {snapshot.size} bytes")
         if snapshot.slot <= self._last_covered_slot():
             self._decline(src, offer)
             return
@@ -386,11 +403,18 @@ class SnapshotTransfers:
             return
         if not self._links.byzantine and self._receives_from_another(src):
             return  # it will offer it again
+        now_s = asyncio.get_running_loop().time()
         if digest:
-            for peer, download in self._incoming.items():
-                if download.digest == digest:
+            self._links.throttle.frames.charge(src, SYNC_FRAMES)
+            downloads = {
+                peer: each for peer, each in self._incoming.items() if each.digest == digest
+            }
+            for peer, download in downloads.items():
+                if not download.verifying and now_s - download.progress_s >= 2 * STALLED_S:
                     self._resume_from(src, offer, peer, download)
                     return
+            if len(downloads) > self._links.throttle.max_faulty():
+                return
         if not self._has_room(snapshot, src):
             return
         if incoming is not None:
@@ -399,8 +423,7 @@ class SnapshotTransfers:
             del self._completed[src]
             old = self._received_path(src, completed.slot)
             self.io_thread.submit(lambda: old.unlink(missing_ok=True))
-        path = self._received_path(src, snapshot.slot).with_suffix(datadir.RECEIVING_SUFFIX)
-        now_s = asyncio.get_running_loop().time()
+        path = self._receiving_path(src, snapshot.slot)
         try:
             self._incoming[src] = self.io_thread.run_blocking(
                 lambda: IncomingSnapshot(offer, path, digest, now_s)
@@ -417,15 +440,20 @@ class SnapshotTransfers:
     ) -> None:
         """Switch the partial snapshot `download` from its old sender, `peer`, to the new
         sender `src`.
-
-        Do nothing if all its bytes have arrived already.
         """
-        if download.verifying:
-            return
+        download.progress_s = asyncio.get_running_loop().time()
         del self._incoming[peer]
         if (other := self._incoming.get(src)) is not None:
             self._abort_incoming(src, other)
         download.offer, self._incoming[src] = offer, download
+        path = self._receiving_path(src, offer.snapshot.slot)  # `peer` may begin a new file
+        try:
+            self.io_thread.run_blocking(partial(download.path.rename, path))
+            download.path = path
+        except OSError as error:
+            log.error("cannot receive a snapshot", node=src, error=str(error))
+            self._abort_incoming(src, download)
+            return
         self._send_progress(src, offer.snapshot, download.received_bytes)
 
     def _has_room(self, snapshot: SnapshotId, src: NodeId) -> bool:
@@ -457,10 +485,15 @@ class SnapshotTransfers:
         if chunk.snapshot.slot <= self._last_covered_slot():
             self._decline(src, incoming.offer)
             return
-        incoming.progress_s = asyncio.get_running_loop().time()
         if not incoming.accepts(chunk):
+            if incoming.digest and chunk.offset == incoming.received_bytes:
+                incoming.progress_s = -math.inf  # forged, so the next sender takes over at once
             self._send_progress(src, chunk.snapshot, incoming.received_bytes)
             return
+        incoming.progress_s = asyncio.get_running_loop().time()
+        if incoming.digest and (position := (chunk.snapshot.slot, chunk.offset)) > self._furthest:
+            self._furthest = position
+            self._links.throttle.forgive(src)
         try:
             incoming.received_bytes += self.io_thread.run_blocking(
                 lambda: disk.pwrite(incoming.fd, chunk.data, chunk.offset)
@@ -496,6 +529,9 @@ class SnapshotTransfers:
         self._on_received(src, offer.message, offer.snapshot.slot, digest)
         self._send_progress(src, offer.snapshot, offer.snapshot.size + 1)
         self._links.flush()
+
+    def _receiving_path(self, src: NodeId, slot: Slot) -> Path:
+        return self._received_path(src, slot).with_suffix(datadir.RECEIVING_SUFFIX)
 
     def _received_path(self, src: NodeId, slot: Slot) -> Path:
         return self._directory / f"{slot:016x}-from-{src}{datadir.RECEIVED_SUFFIX}"

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import Record
 from comitia.node.admin.attestation import PublicKey, SignedStatement, StateStatement, digest_of
 from comitia.node.storage.backup_file import Backup
@@ -44,7 +45,7 @@ def statement_of(attestation: SignedStatement, trust: Trust) -> StateStatement |
     """Return the statement in `attestation`, if a trusted replica has signed it."""
     try:
         statement = msgspec.json.decode(attestation.statement, type=StateStatement)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except MALFORMED:
         return None
     return statement if trust.accepts(attestation) else None
 
@@ -100,5 +101,5 @@ def _sealed_certificate(backup: Backup) -> Certificate | None:
         return None
     try:
         return msgspec.msgpack.decode(backup.seal.certificate, type=Certificate)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise NotCertified(f"{backup.path}: its signatures are unreadable: {error}") from error

@@ -19,6 +19,7 @@ from comitia.clients.admin import credentials, replica_at, split_address
 from comitia.clients.errors import RequestError
 from comitia.clients.http import HttpClient
 from comitia.clients.untrusted import printable
+from comitia.kernel.codec import MALFORMED
 from comitia.node.admin.attestation import SignedStatement, StateStatement
 from comitia.node.admin.certification import MARKER_S, PREPARE_S, CertifyRequest, challenge_of
 from comitia.node.storage.backup_file import Backup, BackupError, open_private
@@ -180,7 +181,7 @@ class CertificationRound:
         answer = await self._answer(id, "sign", request)
         try:
             attestation = msgspec.json.decode(answer, type=SignedStatement)
-        except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        except MALFORMED as error:
             raise _BadAnswer("its answer is malformed") from error
         statement = statement_of(attestation, self._trust)
         if statement is None or attestation.replica != id:

@@ -1,0 +1,44 @@
+"""Bounds for what a peer that may be Byzantine sends outside the protocol.
+
+A node stores the addresses and disks of its peers, and repeats them in its own handshakes.  If one
+peer could make those exceed `frames.HANDSHAKE_LIMIT`, correct nodes would never connect again.
+Values are cut rather than refused, since a correct peer of an earlier version may repeat a liar's.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from comitia.kernel import replace
+from comitia.node.storage.identity import bounded_disk, bounded_disks
+from comitia.node.storage.merkle import PIECE_BYTES
+from comitia.node.transport import frames
+from comitia.node.transport.peer_status import PeerReport
+
+FRAME_LIMITS: Final = {
+    frames.REPORT: frames.HANDSHAKE_LIMIT,  # a handshake contains a report and a book
+    frames.BOOK: frames.HANDSHAKE_LIMIT,
+    frames.PROGRESS: frames.HANDSHAKE_LIMIT,
+    frames.CHUNK: 2 * PIECE_BYTES,
+}
+"""The largest payloads of these kinds.  Decoded, short items take many times their size."""
+MAX_SYNC_MS: Final = 3_600_000.0
+LAST_EXPIRY_S: Final = float(1 << 37)
+"""A date in the year 6325, which Python can still print."""
+
+
+def bounded_report(report: PeerReport) -> PeerReport:
+    """Return `report` with short IDs of disks, and with numbers that the status can show."""
+    if (introduction := report.introduction) is not None:
+        disk, known = bounded_disk(introduction.disk), bounded_disks(introduction.known)
+        introduction = replace(introduction, disk=disk, known=known)
+    return replace(
+        report,
+        introduction=introduction,
+        sync_ms=_at_most(report.sync_ms, MAX_SYNC_MS),
+        certificate_expiry_s=_at_most(report.certificate_expiry_s, LAST_EXPIRY_S),
+    )
+
+
+def _at_most(value: float, most: float) -> float:
+    return min(value, most) if value > 0 else 0.0  # also for NaN

@@ -1,0 +1,72 @@
+"""A sender that floods is read at a fixed rate, and correct senders are never slowed."""
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from virtual_loop import run
+
+from comitia.node.transport import frames, throttle
+from comitia.node.transport.peer_connection import InboundConnection
+from comitia.node.transport.throttle import BURST_FRAMES, FRAMES_PER_S, Debts, Throttle
+
+
+@pytest.mark.parametrize("replicas", [4, 7, 16, 31])
+@pytest.mark.parametrize("liars_rate", [0, 3000, 10**9])
+def test_liars_neither_slow_busy_replicas_nor_raise_their_own_share(replicas, liars_rate):
+    faults, debts = (replicas - 1) // 3, Debts(per_s=1, burst=2000)
+    liars, correct = range(1, faults + 1), range(faults + 1, replicas)
+    for _ in range(10):
+        for id in (*liars, *correct, -1):
+            debts.charge(id, liars_rate if id in liars else 1000)
+        assert not any(map(debts.is_excessive, correct))
+        debts.reduce(1, faults)
+    assert all(debts.is_excessive(id) == bool(liars_rate) for id in liars)
+    assert debts.is_excessive(-1)  # a client earns nothing by the replicas' traffic
+
+
+def test_a_primary_may_send_what_is_executed_but_nobody_saves_up():
+    debts = Debts(per_s=1, burst=100)
+    debts.charge(1, 10_000)
+    debts.refund_replicas(10_000)
+    debts.reduce(1, faults=1)
+    assert not debts.is_excessive(1)
+    debts.charge(1, 101)
+    assert debts.is_excessive(1)
+
+
+def connection_of(received, buffered_bytes=0):
+    links = SimpleNamespace(on_frame=lambda src, kind, payload: received.append(int(payload)))
+    connection = InboundConnection(links, Throttle(lambda: 1))
+    connection.src = 4
+    connection.transport = Mock(
+        is_closing=lambda: False, get_write_buffer_size=lambda: buffered_bytes
+    )
+    return connection
+
+
+def test_a_flood_is_delayed_and_loses_no_frame(monkeypatch):
+    async def main():
+        clock = SimpleNamespace(monotonic=asyncio.get_running_loop().time)
+        monkeypatch.setattr(throttle, "time", clock)
+        connection, numbers = connection_of(received := []), range(BURST_FRAMES + 2 * FRAMES_PER_S)
+        connection.data_received(b"".join(frames.frame(frames.MESSAGE, b"%d" % n) for n in numbers))
+        connection.pause(False)  # the end of the host's own pause
+        await asyncio.sleep(1)
+        assert len(received) - BURST_FRAMES == pytest.approx(FRAMES_PER_S, rel=0.1)
+        assert not connection.transport.resume_reading.called
+        await asyncio.sleep(2)
+        assert received == list(numbers) and connection.transport.resume_reading.called
+
+    run(main())
+
+
+@pytest.mark.parametrize(("buffered_bytes", "pongs"), [(0, 1), (1 << 20, 0)])
+def test_pongs_do_not_pile_up_for_a_peer_that_reads_nothing(buffered_bytes, pongs):
+    async def main():
+        connection = connection_of([], buffered_bytes)
+        connection.data_received(frames.frame(frames.PING, bytes(8)))
+        assert connection.transport.write.call_count == pongs
+
+    run(main())
