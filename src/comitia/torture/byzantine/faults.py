@@ -14,6 +14,8 @@ from comitia.torture.byzantine.liars import draw_attacks
 from comitia.torture.faults import FaultInjector
 from comitia.torture.partition_proxy import PartitionProxy
 
+FIRST_ATTACK = "oversize"
+"""Even the shortest run has it, because the simulators scale the limits of sizes down."""
 VIEW_CHANGE_S = 1.0
 """A primary that pauses this long is usually replaced."""
 
@@ -25,7 +27,8 @@ class ByzantineInjector(FaultInjector):
         super().__init__(cluster, PartitionProxy({}), rng, slack, at_leader=at_leader)
         self.faulty: list[int] = []
         self._next_ids = itertools.cycle(cluster.ids)
-        self._next_attacks = itertools.cycle(rng.sample(ATTACKS, len(ATTACKS)))
+        others = [name for name in ATTACKS if name != FIRST_ATTACK]
+        self._next_attacks = itertools.cycle([FIRST_ATTACK, *rng.sample(others, len(others))])
 
     @property
     def possible(self) -> list[str]:
