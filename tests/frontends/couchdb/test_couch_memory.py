@@ -6,6 +6,7 @@ import pytest
 from couch_cluster import couch_cluster
 
 from comitia.engine.couchdb import executor
+from comitia.engine.couchdb.function_log import FunctionLog, Notes, Origin
 from comitia.engine.couchdb.machine import CouchDb
 from comitia.engine.couchdb.read_budget import ReadBudget
 from comitia.engine.messages import Start
@@ -64,3 +65,11 @@ def test_the_rules_of_deleted_databases_do_not_fill_the_member(tmp_path, monkeyp
             server.ok("DELETE", f"/{name}")
         cache = cluster.listener()._service.hub._cache
         assert [name for name in names if cache.get(hub.database_key(name))] == names[-2:]
+
+
+def test_the_notes_of_functions_go_with_their_database():
+    log = FunctionLog()
+    for db in (1, 2):
+        log.add(Origin(db, "name", "design"), Notes("map", "messages", 1, [("id", "text")]))
+    log.forget_database(1)
+    assert not log.counts(1, "design") and log.counts(2, "design")

@@ -108,7 +108,9 @@ async def test_a_tombstone_stays_while_a_restart_would_look_for_its_database(tmp
         await take_checkpoint(own)
         await client.execute("DROP DATABASE old")
         client.stream.close()
+        await eventually(lambda: own.listener().databases.writers["old"].is_idle)
         await create_and_drop(own, "other")
+        assert not own.listener().machine.has_clients("old")
         compaction = host.snapshots.compaction
         monkeypatch.setattr(compaction, "_laggard_needs_log", lambda: True)
         compaction.begin()
