@@ -33,6 +33,7 @@ from collections.abc import Iterable, Sequence
 from typing import ClassVar, Self, TypeVar
 
 from comitia._deprecated.members import old_members
+from comitia.kernel.limits import MAX_MESSAGE_BYTES
 from comitia.kernel.message import Message
 from comitia.kernel.request import Request
 
@@ -222,6 +223,9 @@ class Node:
     treats as atomic.  A class that models one of them names the groups here, and the simulator then
     also crashes the node between these writes.
     """
+
+    largest_message: int = MAX_MESSAGE_BYTES
+    """The most bytes in an encoded message.  The simulator checks this, and may scale it down."""
 
     id: NodeId
 

@@ -40,6 +40,8 @@ class ByzantineFaults:
     """
     attacks: Mapping[str, str]
     """The names of the attacks, each with its description."""
+    size_attacks: Mapping[str, int] = field(default_factory=dict)
+    """For each attack that sends large messages, the `Node.largest_message` of its simulations."""
 
 
 @old_members("alike", "ask", "asks", "lies", "look", "patient", "promises", "spared")

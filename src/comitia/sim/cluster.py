@@ -423,7 +423,8 @@ class Cluster:
             if kind == SEND:
                 if type(payload) not in self.codec_checked or subject not in self.hosts:
                     self.check_sendable(payload, subject)
-                self.send(host.id, subject, payload)
+                if self.fits_frame(host, payload):
+                    self.send(host.id, subject, payload)
             elif kind in (DELIVER, DELIVER_EARLY):
                 self.deliver(host, subject, payload)
             elif kind in (ANSWER, ANSWER_EARLY):
@@ -440,10 +441,24 @@ class Cluster:
                 self.check_durable_step(subject)
             elif kind == SEND_SNAPSHOT:
                 self.check_sendable(payload.message)
-                self.send(host.id, subject, payload)
+                if self.fits_frame(host, payload.message):
+                    self.send(host.id, subject, payload)
             else:
                 assert kind == INSTALL, kind
                 self.install_snapshot(host, subject, payload)
+
+    def fits_frame(self, host: Host, message: Message) -> bool:
+        """Return whether the network carries `message`.  Raises Violation if it does not, unless
+        the node of `host` is Byzantine.
+        """
+        if self.codec is None or host.node is None:
+            return True
+        size, limit = len(self.codec.encode(message)), host.node.largest_message
+        if size > limit and host.id not in self.byzantine_ids:
+            kind = type(message).__name__
+            text = f"n{host.id} sends a {kind} of {size} bytes, but a frame holds {limit}"
+            raise Violation("MessagesFit", text)
+        return size <= limit
 
     def check_sendable(self, message: Message, to: NodeId | None = None) -> None:
         """Raise LawBroken if the receiver `to` is unknown, or if `message` does not survive

@@ -206,7 +206,8 @@ class Host(Out):
     def send_early(self, to: NodeId, message: Message) -> None:
         # Sent before the sync: a crash may lose the state of this step, but not this message.
         self.cluster.check_sendable(message)
-        self.cluster.send(self.id, to, message)
+        if self.cluster.fits_frame(self, message):
+            self.cluster.send(self.id, to, message)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         assert isinstance(self.node, Replica)

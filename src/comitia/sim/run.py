@@ -19,7 +19,7 @@ from comitia.kernel.uniformity import Free
 from comitia.options import as_text, parse_stored
 from comitia.quorums.rules import rule_describing
 from comitia.sim.faults.aimed import draw_aimed_faults
-from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
+from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes, scaled_message_bytes
 from comitia.sim.faults.catalogue import Tool, current_name, released_name
 from comitia.sim.faults.crash_at_commit import CrashAtCommit
 from comitia.sim.faults.kinds import (
@@ -181,6 +181,7 @@ def build(
     initial_options, uniform_options, upgrade_options = _draw_options(protocol, seed, plan, rng)
     voters = tuple(range(1, plan.voters + 1))
     factories = dict.fromkeys(voters, protocol.make)
+    largest_message = None
     if adversary is None and protocol.byzantine is not None:
         byzantine_ids = draw_byzantine_nodes(protocol.byzantine, seed, voters, settings.liars)
         make_byzantine_node = partial(
@@ -188,6 +189,8 @@ def build(
         )
         factories.update(dict.fromkeys(byzantine_ids, make_byzantine_node))
         adversary = Adversary(byzantine_ids)
+        if byzantine_ids:
+            largest_message = scaled_message_bytes(protocol.byzantine, settings.attacks)
     user_options = parse_stored(protocol, settings.options, voters)
     make_node = partial(
         _make_node,
@@ -197,6 +200,7 @@ def build(
         initial_options,
         uniform_options,
         user_options,
+        largest_message,
     )
     invariants = [invariant_class() for invariant_class in invariants_of(protocol, settings)]
     workload = settings.workload()
@@ -344,12 +348,13 @@ def _make_node(
     initial_options: Mapping[NodeId, Mapping[str, Any]],
     uniform_options: Mapping[str, Any],
     user_options: Mapping[str, Any],
+    largest_message: int | None,
     id: NodeId,
     host_options: Mapping[str, Any],
 ) -> Node:
     make_node = factories.get(id, make_node)
     try:
-        return make_node(
+        node = make_node(
             id,
             voters,
             **{**initial_options.get(id, uniform_options), **host_options, **user_options},
@@ -357,7 +362,10 @@ def _make_node(
     except ValueError:
         # Drawn values may contradict each other or a given one, such as a heartbeat and a timeout.
         # This member then keeps its defaults; a wrong given value raises again.
-        return make_node(id, voters, **{**uniform_options, **user_options})
+        node = make_node(id, voters, **{**uniform_options, **user_options})
+    if largest_message is not None:
+        node.largest_message = largest_message
+    return node
 
 
 def make_byzantine(sim: Simulation, byzantine: ByzantineFaults, id: NodeId) -> None:
@@ -365,8 +373,10 @@ def make_byzantine(sim: Simulation, byzantine: ByzantineFaults, id: NodeId) -> N
     assert isinstance(sim.make_node, partial) and sim.make_node.func is _make_node
     make_node, factories, *rest = sim.make_node.args
     sim.byzantine_ids |= {id}
+    # The limits of a running cluster cannot be scaled down.
+    attacks = tuple(name for name in byzantine.attacks if name not in byzantine.size_attacks)
     make_byzantine_node = partial(
-        byzantine.make, liars=sim.byzantine_ids, seed=sim.seed, attacks=()
+        byzantine.make, liars=sim.byzantine_ids, seed=sim.seed, attacks=attacks
     )
     sim.make_node = partial(_make_node, make_node, {**factories, id: make_byzantine_node}, *rest)
 

@@ -24,6 +24,7 @@ from test_pbft_rules import (
 from comitia.kernel import Message, NodeId, replace
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, Symbolic, make
 from comitia.protocols.pbft.keys import signed
+from comitia.protocols.pbft.limits import LARGEST_BATCH
 from comitia.protocols.pbft.messages import (
     Checkpoint,
     ClientRequest,
@@ -36,7 +37,7 @@ from comitia.protocols.pbft.messages import (
     ViewChange,
     digest,
 )
-from comitia.protocols.pbft.state import CLIENT_WINDOW, LARGEST_BATCH
+from comitia.protocols.pbft.state import CLIENT_WINDOW
 from comitia.sim.mutants import Mutant, edited
 
 pytestmark = pytest.mark.heavy

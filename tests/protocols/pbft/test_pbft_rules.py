@@ -11,6 +11,7 @@ from hand_world import HandWorld
 from comitia.kernel import BYTES_A_MS, Clients, NodeId, replace
 from comitia.protocols.pbft import PROTOCOL, Ed25519, PbftReplica, Symbolic, make, public_key
 from comitia.protocols.pbft.keys import signed
+from comitia.protocols.pbft.limits import LARGEST_BATCH
 from comitia.protocols.pbft.messages import (
     CatchUp,
     Checkpoint,
@@ -30,7 +31,7 @@ from comitia.protocols.pbft.messages import (
     ViewChange,
     digest,
 )
-from comitia.protocols.pbft.state import CLIENT_WINDOW, LARGEST_BATCH, execute, is_new
+from comitia.protocols.pbft.state import CLIENT_WINDOW, execute, is_new
 from comitia.protocols.pbft.state_transfer import snapshot_digest
 
 

@@ -117,6 +117,7 @@ PROTOCOL = Protocol(
         max_faulty=lambda n: (n - 1) // 3,
         make=lie,
         attacks={name: str(attack.__doc__) for name, attack in ATTACKS.items()},
+        size_attacks={"oversize": 1 << 19},
     ),
     failure_timers=frozenset({"view-change"}),
     keys=Ed25519.of,

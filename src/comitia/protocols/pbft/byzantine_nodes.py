@@ -11,11 +11,14 @@ from collections.abc import Callable, Iterable, Mapping
 from hashlib import blake2b
 from typing import Final, TypeVar
 
-from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot, Timer, replace
+from comitia.kernel import Map, Message, Micros, NodeId, Out, Request, Slot, Timer, replace
+from comitia.kernel.limits import MAX_MESSAGE_BYTES
 from comitia.protocols.pbft import byzantine_nodes_macs as unsigned
+from comitia.protocols.pbft.byzantine_sizes import large_lies
 from comitia.protocols.pbft.keys import Keys
 from comitia.protocols.pbft.membership import encode_wish
 from comitia.protocols.pbft.messages import (
+    PROOF_BYTES,
     UNSIGNED,
     Attestation,
     Batch,
@@ -26,6 +29,7 @@ from comitia.protocols.pbft.messages import (
     Exhibit,
     NewView,
     Prepare,
+    Prepared,
     PrePrepare,
     Proposal,
     Saved,
@@ -39,7 +43,6 @@ from comitia.protocols.pbft.messages import (
 from comitia.protocols.pbft.options import Options
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.protocols.pbft.requests import COUNTER_BITS
-from comitia.protocols.pbft.state import LARGEST_BATCH
 
 TWIN_PREFIX: Final = "twin "
 """The prefix for the timer names of a twin, the second replica in the attack `twins`."""
@@ -74,9 +77,30 @@ class Liar(PbftReplica):
         """The messages that `slow` holds back, each with the time at which it is due."""
         self.twin: PbftReplica | None = None
 
+        # The attack `oversize`.
+        self.largest_lie = MAX_MESSAGE_BYTES
+        """A runtime that cannot afford the largest messages may lower this."""
+        self.next_lie_tick = 0.0
+        self.old_proofs: tuple[Prepared, ...] = ()
+        self.old_proofs_bytes = 0
+        self.old_proofs_views: Map[NodeId, int] = Map()  # for which each member has got them
+
+    @property
+    def lie_bytes(self) -> int:
+        """The size of this node's largest lie."""
+        return min(self.largest_lie, self.largest_message)
+
+    @property
+    def old_proofs_room(self) -> int:
+        """The bytes that `old_proofs` lack to fill a VIEW-CHANGE; 0 if hardly another one fits."""
+        room = self.lie_bytes - PROOF_BYTES // 4 - self.old_proofs_bytes
+        return room if room > self.quorum * PROOF_BYTES // 2 else 0
+
     def fresh(self) -> PbftReplica:
         """Return a correct replica with the same key and an empty state."""
-        return PbftReplica(self.id, self.founders, self.initial_keys, self.options)
+        replica = PbftReplica(self.id, self.founders, self.initial_keys, self.options)
+        replica.largest_message = self.largest_message
+        return replica
 
     def forget(self) -> None:
         """Lose all state, for the attack `amnesia`."""
@@ -371,11 +395,8 @@ def replay(liar: Liar, to: NodeId, message: Message) -> Messages:
 
 
 def oversize(liar: Liar, to: NodeId, message: Message) -> Messages:
-    """as primary, proposes batches too large to fit into view change messages"""
-    if isinstance(message, Proposal) and liar.random_below(20) == 0:
-        large = liar.signed(ClientRequest(liar.id, 1, bytes(LARGEST_BATCH)))
-        return (liar.propose(message.pre_prepare, (*message.batch, large)),)
-    return (message,)
+    """enlarges, repeats or sets to an extreme any field of any message, and hoards old proofs"""
+    return (*large_lies(liar, to, message), message)
 
 
 def jump(liar: Liar, to: NodeId, message: Message) -> Messages:

@@ -27,6 +27,11 @@ def digest(value: object) -> Digest:
     return blake2b(_encode(value), digest_size=32).digest()
 
 
+def encoded_bytes(value: object) -> int:
+    """Return the size of `value` inside a message."""
+    return len(_encode(value))
+
+
 # Section 4.1: the client.
 
 

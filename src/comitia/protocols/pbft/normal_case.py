@@ -94,10 +94,10 @@ class NormalCase(Section):
         return in_window and in_flight < self.options.parallel
 
     def next_batch(self) -> Batch:
-        size = count = 0
+        size, count, limit = 0, 0, self.sending_bytes
         for request in self.queue:
             size += size_of(request)
-            if count and size > self.options.max_message_bytes:
+            if count and size > limit:
                 break
             count += 1
         return self.queue[:count]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from comitia.kernel import Record
 from comitia.kernel import uniformity as rules
+from comitia.kernel.limits import cap
+from comitia.protocols.pbft.limits import LARGEST_OPERATION
 
 
 class Options(Record, kw_only=True):
@@ -69,6 +71,9 @@ class Options(Record, kw_only=True):
     """An idle backup tests a primary that is silent for this long with a no-op; 0 for never."""
     state_format: str = ""
     """Names the bytes of this replica's snapshots and replies; only equal formats are compared."""
+
+    def __post_init__(self) -> None:
+        cap(self, max_message_bytes=LARGEST_OPERATION)
 
     def check(self) -> None:
         """Raise ValueError when these options cannot work together."""

@@ -21,7 +21,6 @@ from comitia.protocols.pbft.messages import PROOF_BYTES, ClientRequest, Status, 
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import (
     CLIENT_WINDOW,
-    LARGEST_BATCH,
     LOST_DISK_REFUSAL,
     is_internal,
     is_new,
@@ -68,7 +67,7 @@ class Requests(Section):
             ClientRequest(self.id, 0, request.value)
         ):
             out.refuse(request, "this replica may not ask for that")
-        elif len(request.value) > LARGEST_BATCH - 2 * PROOF_BYTES:
+        elif len(request.value) > self.limits.operation_bytes:
             out.refuse(request, f"too large: {len(request.value)} bytes")
         elif self.is_full:
             out.refuse(request, "too many requests wait for a quorum")
@@ -121,7 +120,7 @@ class Requests(Section):
             return
         if not self.may_commit(message.client):
             return
-        if self.is_unexecuted(message) and size_of(message) < LARGEST_BATCH - PROOF_BYTES:
+        if self.is_unexecuted(message) and size_of(message) < self.limits.batch_bytes - PROOF_BYTES:
             client_in_flight = sum(client == message.client for client, _ in self.waiting)
             # a window each for the client's current and previous process
             if client_in_flight < 2 * CLIENT_WINDOW:
@@ -250,9 +249,8 @@ class Requests(Section):
             waiting_bytes = sum(size_of(request) for _, request in self.waiting.values())
             # At most the time for one batch, or Byzantine clients could make all replicas wait for
             # long.
-            out.set_timer(
-                "view-change", after=self.view_change_timeout(min(waiting_bytes, LARGEST_BATCH))
-            )
+            weight = min(waiting_bytes, self.limits.batch_bytes)
+            out.set_timer("view-change", after=self.view_change_timeout(weight))
         elif previous is not None:
             out.cancel_timer("view-change")
 

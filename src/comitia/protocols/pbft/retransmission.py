@@ -234,7 +234,7 @@ class CatchingUp(Section):
         first = message.executed + 1
         self.write_archive()
         if self.archive.first <= first <= self.archive.last:
-            last, _ = self.archive.fitting(first, certificate_bytes, self.options.max_message_bytes)
+            last, _ = self.archive.fitting(first, certificate_bytes, self.sending_bytes)
             batches = self.archive.slice(first, last)
             if last > first or goes_on or self.is_resend_tick(certificate_bytes(batches[0])):
                 out.send(src, CatchUp(batches))

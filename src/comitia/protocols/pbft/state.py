@@ -29,6 +29,8 @@ from comitia.kernel import (
 )
 from comitia.kernel.request import MARKER_PREFIX
 from comitia.protocols.pbft.keys import Ed25519, Keys, signed, statement
+from comitia.protocols.pbft.limits import Limits, limits_for
+from comitia.protocols.pbft.limits import max_faulty as max_faulty
 from comitia.protocols.pbft.messages import (
     ALWAYS_SIGNED,
     Attestation,
@@ -64,14 +66,6 @@ from comitia.protocols.pbft.record import Approve, Ballot, ClusterRecord
 from comitia.protocols.pbft.snapshot_schedule import SnapshotSchedule
 from comitia.quorums.byzantine import quorum_size
 
-NEW_VIEW_BYTES = 30 << 20
-"""The limit on the size of the batches in a NEW-VIEW.
-
-It is half a network frame, because batches prepared in one view may come on top of those that the
-next has accepted.
-"""
-LARGEST_BATCH = 6 << 20
-"""The size limit of a batch; it exceeds the longest command with all its overhead."""
 LOST_DISK_REFUSAL = "this replica has lost its disk and does not take part again yet"
 MEMBERSHIP_PREFIX = b"\0members\0"
 """The prefix of operations by which members request a change of membership."""
@@ -111,11 +105,6 @@ another client.
 def permit_all(client: NodeId, operation: bytes) -> bool:
     """Permit every client every operation."""
     return True
-
-
-def max_faulty(replicas: int) -> int:
-    """Return the paper's f: how many of so many replicas may be Byzantine (section 3)."""
-    return (replicas - 1) // 3
 
 
 def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
@@ -519,20 +508,29 @@ class State(Replica):
         return low < sequence <= low + self.options.window
 
     @property
+    def limits(self) -> Limits:
+        """The limits of the current configuration."""
+        return limits_for(len(self.members), self.by_macs, self.largest_message)
+
+    @property
     def window_bytes(self) -> int:
-        """The limit in bytes for all batches after the stable checkpoint.  A VIEW-CHANGE carries
-        these batches, and a NEW-VIEW must have room for the VIEW-CHANGEs of a whole quorum.
-        """
-        return NEW_VIEW_BYTES // self.quorum
+        """The limit in bytes for all batches after the stable checkpoint."""
+        return self.limits.window_bytes
+
+    @property
+    def sending_bytes(self) -> int:
+        """The option `max_message_bytes`, but no more than a batch holds."""
+        return min(self.options.max_message_bytes, self.limits.operation_bytes)
 
     def has_room(self, batch: Batch, room: int) -> bool:
         """Does `batch` fit into the log?  Together with the batches accepted since the stable
         checkpoint, it may take at most `room` bytes.  If there are no such batches, that limit does
-        not apply.  A batch larger than LARGEST_BATCH never fits.
+        not apply.  A batch beyond `Limits.batch_bytes` never fits.
         """
         accepted_sizes = [batch_bytes(self.accepted[number].batch) for number in self.accepted]
         size = batch_bytes(batch)
-        return size <= LARGEST_BATCH and (not accepted_sizes or sum(accepted_sizes) + size <= room)
+        fits_window = not accepted_sizes or sum(accepted_sizes) + size <= room
+        return size <= self.limits.batch_bytes and fits_window
 
     def write_archive(self) -> None:
         """Move the recently executed batches from memory to the log on disk (`archive`).  They are

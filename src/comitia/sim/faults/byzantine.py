@@ -19,6 +19,14 @@ def draw_byzantine_nodes(
     return frozenset(rng.sample(list(voters), drawn_count if count is None else count))
 
 
+def scaled_message_bytes(byzantine: ByzantineFaults, attacks: tuple[str, ...]) -> int | None:
+    """Return the largest message of a run with `attacks`, or with all if none is named.  Return
+    None if the run keeps the real limit.
+    """
+    sizes = byzantine.size_attacks
+    return min((sizes[name] for name in attacks or sizes if name in sizes), default=None)
+
+
 class Adversary:
     """Rewrites the messages of the Byzantine nodes, which themselves run the correct protocol.
 
