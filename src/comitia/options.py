@@ -53,13 +53,13 @@ def parse_options(protocol: Protocol, given: Mapping[str, Any], voters: Voters) 
 
 def capped_options(node: Node, parsed: Mapping[str, Any]) -> list[str]:
     """Return a warning for each of the `parsed` options that `node` has lowered."""
-    in_force = getattr(node, "options", None)
+    in_force, overrides = getattr(node, "options", None), getattr(node, "lowered_options", {})
     return [
         f"{name} = {value} could make a message between members too large; "
         f"this member uses {lowered}"
         for name, value in parsed.items()
         if type(value) is int
-        and type(lowered := getattr(in_force, name, None)) is int
+        and type(lowered := overrides.get(name, getattr(in_force, name, None))) is int
         and lowered < value
     ]
 

@@ -13,6 +13,7 @@ import msgspec
 
 from comitia.kernel.message import Message
 from comitia.kernel.node import LawBroken
+from comitia.kernel.value_count import check_value_count
 
 MALFORMED = msgspec.MsgspecError, ValueError, RecursionError
 """All that msgspec raises for bad bytes; it recurses even into a field that it skips."""
@@ -25,12 +26,16 @@ class DecodeError(ValueError):
 class Codec:
     """Encodes and decodes the messages of one protocol."""
 
-    def __init__(self, protocol: str, version: int, messages: Iterable[type[Message]]) -> None:
+    def __init__(
+        self, protocol: str, version: int, messages: Iterable[type[Message]], max_values: int = 0
+    ) -> None:
         """Create a codec for `protocol`; `messages` must list all of its message classes.
 
-        Increase `version` whenever a field of a message changes its meaning.
+        Increase `version` whenever a field of a message changes its meaning.  If peers may be
+        Byzantine, `max_values` limits the values in a message, and so the memory for decoding it.
         """
         self.protocol, self.version = protocol, version
+        self.max_values = max_values
         self.messages = tuple(messages)
         assert self.messages, f"{protocol} declares no messages"
         self._known = frozenset(self.messages)
@@ -62,6 +67,8 @@ class Codec:
         if not frame.startswith(head):
             raise DecodeError(self._stranger(frame))
         try:
+            if 0 < self.max_values < len(frame):
+                check_value_count(frame, self.max_values)
             return self._decode(memoryview(frame)[len(head) :])
         except MALFORMED as error:
             raise DecodeError(f"no {self.protocol} v{self.version} message: {error}") from error

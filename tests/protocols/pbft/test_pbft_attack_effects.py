@@ -26,10 +26,9 @@ from comitia.protocols.pbft.messages import (
     UnsignedNewView,
     UnsignedViewChange,
     ViewChange,
-    batch_bytes,
     digest,
+    encoded_bytes,
 )
-from comitia.protocols.pbft.state import LARGEST_BATCH
 
 pytestmark = pytest.mark.heavy
 
@@ -42,7 +41,9 @@ class Run(HandWorld):
     def __init__(self, liar, attack, **options):
         def node(id, voters, **options):
             if id == liar and attack:
-                return lie(id, voters, frozenset({liar}), 0, (attack,), **options)
+                node = lie(id, voters, frozenset({liar}), 0, (attack,), **options)
+                node.largest_lie = 1 << 16
+                return node
             return make(id, voters, **options)
 
         self.liar, self.record = liar, []
@@ -227,7 +228,7 @@ EFFECTS = [
     ("forge", voting, lambda run: {vote.replica for vote in run.sent(Prepare)} != {2}),
     ("recast", voting, recasts),
     ("replay", voting, replays),
-    ("oversize", ordering, proposes(lambda m: batch_bytes(m.batch) > LARGEST_BATCH)),
+    ("oversize", ordering, lambda run: max(map(encoded_bytes, run.sent())) > 10_000),
     ("jump", ordering, proposes(lambda m: not JUDGE.is_in_window(m.pre_prepare.sequence))),
     ("hide", changing, hides),
     ("hide", changing_with_macs, hides),

@@ -332,8 +332,8 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
         edited(
             "the VIEW-CHANGEs in a NEW-VIEW are believed",
             R.on_new_view,
-            "or not all(self.is_view_change(each) for each in view_changes)",
-            "",
+            "self.is_view_change(each, self.start_of(message))",
+            "True",
         ),
         test_a_view_begins_by_its_primary_alone_with_what_others_have_proved,
     ),

@@ -492,8 +492,8 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
         edited(
             "anybody may begin a view",
-            R.is_valid_new_view,
-            "or not (primary in saying or len(saying) > self.faults)",
+            R.is_authentic_new_view,
+            "and (primary in saying or len(saying) > self.faults)",
             "",
         ),
         test_a_backup_enters_a_view_only_by_what_others_vouch_for,

@@ -136,7 +136,7 @@ CASES: list[tuple[Mutant, Settings]] = [
     (
         edited(
             "a view begins with the VIEW-CHANGEs of f + 1",
-            R.begin_view,
+            R.decide_by_proofs,
             "if len(view_changes) < self.quorum:",
             "if len(view_changes) < self.faults + 1:",
         ),

@@ -18,6 +18,8 @@ which make all of this work without signatures.  `section.py` lists the methods 
 call each other.  `byzantine_nodes.py` has the Byzantine replicas for simulations.
 `slow_primary.py` lets owners replace a primary that stays just below the timeout.
 `verifier.py`, `evidence.py` and `audits.py` name faulty replicas, and repair false states.
+`limits.py`, `view_change_selection.py`, `batch_fetching.py`, `padding.py` and `budgets.py` bound
+what a liar can make a replica keep, send and do.
 
 Readers who know Raft will notice that no replica trusts another.  A leader's word does not suffice
 to order a request, so there are two rounds of votes.  Votes are signed, so that replicas can show
@@ -30,8 +32,8 @@ Clients that check f + 1 equal replies are in `comitia.bft`.
 **Differs**: a replica acts as the client for the commands proposed on its own node, and signs them.
 Checkpoints compare a digest of all batches, which determine the state machine's state.  A replica
 that lags receives batches with the COMMITs that prove them, or a whole snapshot of which each piece
-is proved, instead of only the changed pages.  VIEW-CHANGE carries the batches and not only their
-digests.  A primary uses the lower half of its window; if a large batch does not fit there, it
+is proved, instead of only the changed pages.  VIEW-CHANGE carries the batches, unless they are too
+large.  A primary uses the lower half of its window; if a large batch does not fit there, it
 proposes null requests up to the next checkpoint.
 """
 
@@ -42,6 +44,7 @@ from comitia.kernel import ByzantineFaults, Codec, NodeId, Protocol
 from comitia.protocols.pbft.byzantine_nodes import ATTACKS, Liar, make_liar
 from comitia.protocols.pbft.invariants import INVARIANTS
 from comitia.protocols.pbft.keys import Ed25519, Keys, Symbolic, public_key
+from comitia.protocols.pbft.limits import MAX_VALUES
 from comitia.protocols.pbft.messages import MESSAGES
 from comitia.protocols.pbft.models import normal, succession, view_change
 from comitia.protocols.pbft.options import UNIFORMITY, Options
@@ -88,7 +91,7 @@ def lie(
 PROTOCOL = Protocol(
     name="pbft",
     source="Miguel Castro, Barbara Liskov: Practical Byzantine Fault Tolerance (1999)",
-    codec=Codec("pbft", 1, MESSAGES),
+    codec=Codec("pbft", 1, MESSAGES, MAX_VALUES),
     make=make,
     invariants=INVARIANTS,
     view=view,

@@ -39,6 +39,7 @@ from comitia.protocols.pbft.messages import (
     PrePrepare,
     Stable,
     Status,
+    batch_bytes,
     digest,
 )
 from comitia.protocols.pbft.section import Section
@@ -100,7 +101,7 @@ class Authenticators(Section):
             if not message.executed < sequence <= self.executed.sequence:
                 continue
             if self.is_primary:
-                out.send(to, proposal)
+                self.send_within_budget(to, proposal, out)
             else:
                 out.send(to, Prepare(pre_prepare.view, sequence, pre_prepare.digest, self.id))
             proof = self.prepared.get(sequence)
@@ -178,6 +179,14 @@ class Authenticators(Section):
         quorum_low = min(self.low, low_marks[self.quorum - 1])
         if quorum_low > self.kept_from:
             self.keep_from(quorum_low)
+        # A liar may vote but report no checkpoint, while a correct replica is away.  This replica
+        # then accepts no more batches until that one is back, as if the liar were silent.
+        low, limits = self.low, self.limits
+        retained = [proof.batch for sequence, proof in self.prepared.items() if sequence <= low]
+        self.retains_too_much = (
+            sum(sequence <= low for sequence in self.pre_prepared) > limits.window
+            or sum(map(batch_bytes, retained)) > self.largest_message
+        )
 
     def keep_from(self, sequence: int) -> None:
         """Discard the records of prepared and pre-prepared batches with sequence numbers up to

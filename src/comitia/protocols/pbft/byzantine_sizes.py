@@ -145,6 +145,8 @@ def large_lies(liar: Liar, to: NodeId, message: Message) -> Iterator[Message]:
         return
     if is_periodic:  # it stands in for the messages that this replica has no reason to send
         message = invented(liar, type_of(MESSAGES[liar.random_below(len(MESSAGES))]))
+    if isinstance(message, ViewChange) and liar.seed % 4 != 3:
+        return  # after one for a later view, replicas would ignore the old proofs
     paths = fields_of(type(message))
     size = liar.lie_bytes >> (0, 1, 3, 5, 7)[liar.random_below(5)]
     lie = enlarged(liar, message, paths[liar.random_below(len(paths))], size)
@@ -164,7 +166,10 @@ def collect_proofs(liar: Liar) -> None:
             liar.old_proofs += (proof,)
             liar.old_proofs_bytes += size
     if liar.id in liar.members and all(client != liar.id for client, _ in liar.waiting):
-        size = min(liar.limits.operation_bytes, liar.old_proofs_room * 3 // 4)
+        # A larger one would wait for null requests up to the next checkpoint.
+        size = min(
+            liar.window_bytes // 3, liar.limits.operation_bytes, liar.old_proofs_room * 3 // 4
+        )
         liar.submit_operation(_padding(size))
 
 

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, received, replace
-from comitia.protocols.pbft.messages import Checkpoint, Committed, Stable, digest
+from comitia.protocols.pbft.messages import DIGEST_BYTES, Checkpoint, Committed, Stable, digest
+from comitia.protocols.pbft.padding import unpadded
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import (
     AUDIT_MARKER,
@@ -161,10 +162,11 @@ class Checkpoints(Section):
         if (
             not (self.is_in_window(sequence) or (self.low < sequence and src == self.id))
             or message.replica in by_replica
+            or len(message.digest) > DIGEST_BYTES
             or not self.is_from(src, message)
         ):
             return
-        by_replica = by_replica.set(message.replica, message)
+        by_replica = by_replica.set(message.replica, unpadded(message))
         self.checkpoints = self.checkpoints.set(sequence, by_replica)
         matching = tuple(
             vote for _, vote in sorted(by_replica.items()) if vote.digest == message.digest

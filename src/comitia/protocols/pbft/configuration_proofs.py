@@ -94,7 +94,7 @@ class Successions(Section):
         if previous is None or message.configuration != replace(self.configuration, wishes=()):
             return  # it is about another configuration
         if self.is_proved:
-            out.send(src, Lineage(self.lineage))
+            self.send_within_budget(src, Lineage(self.lineage), out)
         elif self.is_succession_of_one(message, previous):
             self.succession_votes = self.succession_votes.set(message.replica, message)
             votes = tuple(vote for _, vote in sorted(self.succession_votes.items()))
@@ -112,7 +112,7 @@ class Successions(Section):
         if message.lacks_proof and self.is_proved and self.is_current(message.view):
             out.send(src, self.own_succession())
         if message.view // VIEWS_PER_EPOCH < min(self.configuration.epoch, len(self.lineage)):
-            out.send(src, Lineage(self.lineage))
+            self.send_within_budget(src, Lineage(self.lineage), out)
 
     @received(Lineage)
     def on_lineage(self, src: NodeId, message: Lineage, out: Out) -> None:

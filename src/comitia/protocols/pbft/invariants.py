@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 
 from comitia.kernel import Broken, DeliveriesAgree, Invariant, Map, NodeId, ReadsAreCurrent
 from comitia.protocols.pbft.messages import Digest, Executed
+from comitia.protocols.pbft.size_invariant import StateIsBounded
 
 
 class ViewsNeverGoBack(Invariant):
@@ -146,4 +147,5 @@ INVARIANTS = (
     StatesAgree,
     ReadsAreCurrent,
     NobodyIsFramed,
+    StateIsBounded,
 )

@@ -17,6 +17,10 @@ from comitia.quorums.byzantine import quorum_size
 
 VOTE_BYTES: Final = 144
 """An upper bound of an encoded PRE-PREPARE, PREPARE, COMMIT, CHECKPOINT or SAVED."""
+CODEC_BYTES: Final = 7
+"""The name and version of the protocol, which precede each message."""
+MAX_VALUES: Final = MAX_MESSAGE_BYTES // 14
+"""The most values in a message.  The shortest signed request has six in 85 bytes."""
 FEWEST_MEMBERS: Final = 4
 """The smallest cluster that tolerates a Byzantine replica."""
 

@@ -16,6 +16,7 @@ from comitia.kernel import Message, NodeId, Record, Request
 from comitia.protocols.pbft.record import ClusterRecord
 
 Digest = bytes
+DIGEST_BYTES = 32
 Key = tuple[NodeId, int]
 """(c, t): distinguishes a request from all others."""
 
@@ -24,7 +25,7 @@ _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 
 def digest(value: object) -> Digest:
     """Return D(value) (section 4): finding two values with the same digest is infeasible."""
-    return blake2b(_encode(value), digest_size=32).digest()
+    return blake2b(_encode(value), digest_size=DIGEST_BYTES).digest()
 
 
 def encoded_bytes(value: object) -> int:
@@ -64,6 +65,14 @@ PROOF_BYTES = 1000
 """The approximate size of a quorum's signatures."""
 Batch = tuple[ClientRequest, ...]
 """The requests ordered at one sequence number; empty for the null request of section 4.4."""
+BatchOrDigest = Batch | Digest
+"""A batch in a view change, or its digest if an abridged VIEW-CHANGE has left it out."""
+NULL_DIGEST = digest(())
+
+
+def digest_of(batch: BatchOrDigest) -> Digest:
+    """Return the digest of a batch that may have been left out."""
+    return batch if isinstance(batch, Digest) else digest(batch)
 
 
 def size_of(request: ClientRequest) -> int:
@@ -130,6 +139,12 @@ class Prepared(Record):
     pre_prepare: PrePrepare
     batch: Batch
     prepares: tuple[Prepare, ...]
+
+    @property
+    def content(self) -> BatchOrDigest:
+        """The batch, or its digest if the batch was left out (`batch_fetching.py`)."""
+        named = self.pre_prepare.digest
+        return self.batch if self.batch or named == NULL_DIGEST else named
 
 
 class Committed(Record):
@@ -382,7 +397,30 @@ class UnsignedNewView(Message):
     replica: NodeId
 
 
-def prepared_bytes(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
+# Both kinds of view changes.
+
+AnyViewChange = ViewChange | UnsignedViewChange
+
+
+class FetchBatch(Message):
+    """Asks for a batch that an abridged VIEW-CHANGE has left out."""
+
+    sequence: int
+    digest: Digest
+
+
+class FetchedBatch(Message):
+    """The answer to `FetchBatch`."""
+
+    batch: Batch
+
+
+def omitted_digests(message: AnyViewChange) -> set[Digest]:
+    """Return the digests of the batches that `message` has left out."""
+    return {proof.content for proof in message.prepared if isinstance(proof.content, Digest)}
+
+
+def prepared_bytes(view_changes: Iterable[AnyViewChange]) -> int:
     """Return the total size in bytes of the prepared batches in `view_changes`; a NEW-VIEW has to
     carry all of them.
     """
@@ -421,6 +459,8 @@ class Status(Message):
     """The view that the sender wants instead of `view`, or 0: see `slow_primary.py`."""
     lacks_proof: bool = False
     """Whether the sender still needs signatures for its configuration (`Succession`)."""
+    takes_digests: bool = False
+    """Whether the sender takes abridged VIEW-CHANGEs and `FetchBatch`; version 1.0.0 does not."""
 
 
 class CatchUp(Message):
@@ -466,4 +506,6 @@ MESSAGES = (
     *UNSIGNED,
     Attestation,
     Exhibit,
+    FetchBatch,
+    FetchedBatch,
 )

@@ -13,6 +13,7 @@ from typing import TypeVar
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, Message, NodeId, Out, received
 from comitia.protocols.pbft.messages import (
+    DIGEST_BYTES,
     Batch,
     Commit,
     Committed,
@@ -24,6 +25,7 @@ from comitia.protocols.pbft.messages import (
     digest,
     size_of,
 )
+from comitia.protocols.pbft.padding import unpadded
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.verifier import EQUIVOCATION
 
@@ -90,8 +92,8 @@ class NormalCase(Section):
         high water mark.
         """
         in_flight = self.last_assigned - self.executed.sequence
-        in_window = self.last_assigned < self.low + self.options.window // 2
-        return in_window and in_flight < self.options.parallel
+        in_window = self.last_assigned < self.low + self.window // 2
+        return in_window and in_flight < self.options.parallel and not self.retains_too_much
 
     def next_batch(self) -> Batch:
         size, count, limit = 0, 0, self.sending_bytes
@@ -116,12 +118,13 @@ class NormalCase(Section):
             and pre_prepare.replica == self.primary_of(self.view) != self.id
             and self.is_in_window(pre_prepare.sequence)
             and pre_prepare.sequence not in self.accepted
+            and not self.retains_too_much
             and self.has_room(message.batch, self.window_bytes)
             and digest(message.batch) == pre_prepare.digest
             and self.is_from(src, pre_prepare)
             and self.has_signed_requests(message.batch)
         ):
-            self.accept(message)
+            self.accept(Proposal(unpadded(pre_prepare), message.batch))
             self.send_prepare(pre_prepare, out)
             return
         earlier = self.accepted.get(pre_prepare.sequence)
@@ -187,11 +190,11 @@ class NormalCase(Section):
         if late or (earlier is not None and earlier.view >= vote.view):
             return votes
         current = vote.view >= self.view and self.is_current(vote.view)
-        if not current or not self.is_in_window(vote.sequence):
+        if not current or not self.is_in_window(vote.sequence) or len(vote.digest) > DIGEST_BYTES:
             return votes
         if not (vote.replica == src == self.id or self.is_from(src, vote)):
             return votes
-        return votes.set(vote.sequence, by_replica.set(vote.replica, vote))
+        return votes.set(vote.sequence, by_replica.set(vote.replica, unpadded(vote)))
 
     def matching(self, votes: Map[int, Map[NodeId, V]], chosen: PrePrepare) -> tuple[V, ...]:
         """Return those of `votes` that match the view, sequence number and digest of the

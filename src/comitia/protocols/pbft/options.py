@@ -50,7 +50,8 @@ class Options(Record, kw_only=True):
     window: int = 256
     """The distance L = H - h between the water marks.
 
-    The primary uses the lower half, because other replicas may lag.
+    The primary uses the lower half, because other replicas may lag.  Replicas use no more than a
+    view change can carry (`limits.py`).
     """
     snapshot_bytes: int = 16 << 20
     """After this many bytes of batches all replicas store their state at the same checkpoint, and

@@ -9,6 +9,8 @@ from comitia.kernel import Clients, Message, NodeId, Out, Request
 from comitia.protocols.pbft.approvals import Approvals
 from comitia.protocols.pbft.audits import Audits
 from comitia.protocols.pbft.authenticators import Authenticators
+from comitia.protocols.pbft.batch_fetching import BatchFetching
+from comitia.protocols.pbft.budgets import Budgets
 from comitia.protocols.pbft.checkpoints import Checkpoints
 from comitia.protocols.pbft.configuration_proofs import Successions
 from comitia.protocols.pbft.evidence import Accusations
@@ -21,20 +23,24 @@ from comitia.protocols.pbft.messages import (
     Dispute,
     FetchState,
     Lineage,
+    NewView,
     ReadOnly,
     Status,
     Succession,
+    ViewChange,
 )
 from comitia.protocols.pbft.normal_case import NormalCase
+from comitia.protocols.pbft.padding import remove_stored_padding
 from comitia.protocols.pbft.read_only import ReadOnlyRequests
 from comitia.protocols.pbft.record import Approve
 from comitia.protocols.pbft.requests import Requests
 from comitia.protocols.pbft.retransmission import CatchingUp
 from comitia.protocols.pbft.slow_primary import SlowPrimary
-from comitia.protocols.pbft.state_transfer import StateTransfer
+from comitia.protocols.pbft.state_transfer import StateTransfer, trimmed_proof
 from comitia.protocols.pbft.tentative import TentativeExecution
 from comitia.protocols.pbft.view_change import ViewChanges
 from comitia.protocols.pbft.view_change_macs import AcknowledgedViewChanges
+from comitia.protocols.pbft.view_change_selection import ViewChangeSelection
 
 
 @old_attributes(
@@ -50,6 +56,9 @@ class PbftReplica(
     TentativeExecution,
     Checkpoints,
     ViewChanges,
+    ViewChangeSelection,
+    BatchFetching,
+    Budgets,
     SlowPrimary,
     StateTransfer,
     CatchingUp,
@@ -78,6 +87,8 @@ class PbftReplica(
             self.kept_from = self.base.sequence
         if self.forgotten and not self.lifetime:
             self.entered = False
+        remove_stored_padding(self)
+        self.proof = trimmed_proof(self.proof)
         self.advance_lifetime()
         self.evidence = self.stored_evidence
         self.replay_archive(out)
@@ -92,8 +103,8 @@ class PbftReplica(
             self.send_view_change(self.members, out)
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
-        if isinstance(message, UNSIGNED) and not self.by_macs:
-            return
+        if isinstance(message, (ViewChange, NewView) if self.by_macs else UNSIGNED):
+            return  # it belongs to the other authenticator
         if src < 0 and not isinstance(message, ClientRequest):
             return  # a STATUS would let a client, even a revoked one, read the log
         if self.id in self.members or isinstance(message, self.for_all):

@@ -13,6 +13,7 @@ from typing import TypeVar
 from comitia._deprecated.members import old_members
 from comitia.protocols.pbft.messages import (
     Batch,
+    BatchOrDigest,
     Checkpoint,
     ClientRequest,
     Commit,
@@ -23,6 +24,7 @@ from comitia.protocols.pbft.messages import (
     Stable,
     ViewChange,
     digest,
+    digest_of,
 )
 from comitia.protocols.pbft.state import State
 
@@ -82,7 +84,7 @@ class Proofs(State):
             self.is_current(pre_prepare.view)
             and pre_prepare.replica == primary
             and self.is_signed(pre_prepare)
-            and digest(proof.batch) == pre_prepare.digest
+            and digest_of(proof.content) == pre_prepare.digest
             and self.are_votes(prepares, self.quorum - 1)
             and all(vote.replica != primary for vote in prepares)
             and all(_subject(vote) == _subject(pre_prepare) for vote in prepares)
@@ -95,7 +97,8 @@ class Proofs(State):
         """
         subject = _subject(proof.pre_prepare)
         voters = {vote.replica for vote in proof.prepares if _subject(vote) == subject}
-        return len(voters) >= self.quorum - 1 and digest(proof.batch) == proof.pre_prepare.digest
+        is_its_batch = digest_of(proof.content) == proof.pre_prepare.digest
+        return len(voters) >= self.quorum - 1 and is_its_batch
 
     def is_committed(self, proof: Committed) -> bool:
         """Is `proof` a valid commit certificate: signed COMMITs from a quorum for the batch that it
@@ -114,9 +117,11 @@ class Proofs(State):
         """
         return not stable.proof or self.are_votes(stable.proof, self.quorum)
 
-    def is_view_change(self, message: ViewChange) -> bool:
+    def is_view_change(self, message: ViewChange, min_s: int = 0) -> bool:
         """Is this VIEW-CHANGE signed, with valid proofs of its stable checkpoint and of every
         prepared batch (section 4.4)?
+
+        A new view ignores the batches up to its `min_s`, of which a liar may have kept any number.
         """
         low = self.checkpoint_sequence(message.stable)
         sequences = [proof.pre_prepare.sequence for proof in message.prepared]
@@ -127,10 +132,16 @@ class Proofs(State):
             and sequences == sorted(set(sequences))
             and all(n > low for n in sequences)
             and all(proof.pre_prepare.view < message.view for proof in message.prepared)
-            and all(self.is_prepared(proof) for proof in message.prepared)
+            and all(
+                self.is_prepared(proof)
+                for proof in message.prepared
+                if proof.pre_prepare.sequence > min_s
+            )
         )
 
-    def choose(self, view_changes: tuple[ViewChange, ...]) -> tuple[Stable, tuple[Batch, ...]]:
+    def choose(
+        self, view_changes: tuple[ViewChange, ...]
+    ) -> tuple[Stable, tuple[BatchOrDigest, ...]]:
         """Section 4.4: return the latest stable checkpoint in `view_changes` (min-s), and the
         batches that the new view must propose again (O), for sequence numbers min-s + 1 to max-s.
 
@@ -150,7 +161,7 @@ class Proofs(State):
                 if best is None or proof.pre_prepare.view > best.pre_prepare.view:
                     latest[proof.pre_prepare.sequence] = proof
         max_s = max((min_s, *latest))
-        batches = (latest[n].batch if n in latest else () for n in range(min_s + 1, max_s + 1))
+        batches = (latest[n].content if n in latest else () for n in range(min_s + 1, max_s + 1))
         return stable, tuple(batches)
 
 

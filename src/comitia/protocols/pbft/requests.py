@@ -116,15 +116,36 @@ class Requests(Section):
 
     @received(ClientRequest)
     def on_client_request(self, src: NodeId, message: ClientRequest, out: Out) -> None:
-        if (message.client, message.timestamp) in self.waiting or not self.is_signed(message):
+        key = message.client, message.timestamp
+        if key in self.waiting or size_of(message) >= self.limits.batch_bytes - PROOF_BYTES:
             return
-        if not self.may_commit(message.client):
-            return
-        if self.is_unexecuted(message) and size_of(message) < self.limits.batch_bytes - PROOF_BYTES:
-            client_in_flight = sum(client == message.client for client, _ in self.waiting)
-            # a window each for the client's current and previous process
-            if client_in_flight < 2 * CLIENT_WINDOW:
-                self.wait_for(message)
+        is_excess = not self.is_within_quota(message)
+        if is_excess and not self.takes_excess_from(src):
+            return  # a correct client repeats it
+        if (
+            self.is_signed(message)
+            and self.may_commit(message.client)
+            and self.is_unexecuted(message)
+        ):
+            self.wait_for(message)
+            if is_excess:
+                self.excess_requests = self.excess_requests.set(src, key)
+
+    def is_within_quota(self, request: ClientRequest) -> bool:
+        """May `request` wait beside the other requests of its key?"""
+        sizes = [
+            size_of(each) for _, each in self.waiting.values() if each.client == request.client
+        ]
+        # a window each for the client's current and previous process
+        has_place = len(sizes) < 2 * CLIENT_WINDOW
+        return has_place and sum(sizes, size_of(request)) <= self.limits.client_bytes
+
+    def takes_excess_from(self, src: NodeId) -> bool:
+        """May `src` forward a request beyond its key's quota?  The primary takes one at a time from
+        each backup.  Otherwise a client could fill its quota there, and let the backups time out.
+        """
+        is_free = self.excess_requests.get(src) not in self.waiting
+        return self.is_primary and src in self.members and is_free
 
     def may_commit(self, client: NodeId) -> bool:
         """May a quorum have the key of `client`?  Denying that takes more than f replicas.
@@ -146,12 +167,14 @@ class Requests(Section):
         if report == self.client_key_reports.get(src):
             return
         self.client_key_reports = self.client_key_reports.set(src, report)
-        self.drop_unverifiable_requests()
+        if self.spend(src, Status, PROOF_BYTES * len(self.waiting)):  # or else at the next tick
+            self.drop_unverifiable_requests()
 
     def drop_unverifiable_requests(self) -> None:
-        for key in [key for key in self.waiting if not self.may_commit(key[0])]:
+        refused = {id for id in {client for client, _ in self.waiting} if not self.may_commit(id)}
+        for key in [key for key in self.waiting if key[0] in refused]:
             self.waiting = self.waiting.delete(key)
-        self.queue = tuple(request for request in self.queue if self.may_commit(request.client))
+        self.queue = tuple(request for request in self.queue if request.client not in refused)
 
     def wait_for(self, request: ClientRequest) -> None:
         self.arrivals += 1

@@ -13,7 +13,7 @@ queued behind them, until the replicas believed the primary dead.
 from __future__ import annotations
 
 from comitia._deprecated.members import old_members
-from comitia.kernel import BYTES_A_MS, NodeId, Out, fired, received
+from comitia.kernel import NodeId, Out, fired, received, replace
 from comitia.protocols.pbft.keys import fingerprint
 from comitia.protocols.pbft.messages import (
     CatchUp,
@@ -24,6 +24,7 @@ from comitia.protocols.pbft.messages import (
     prepared_bytes,
     size_of,
 )
+from comitia.protocols.pbft.padding import all_unpadded
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import MAX_RESEND_TICKS
 
@@ -59,6 +60,7 @@ class CatchingUp(Section):
         stuck = last_executed == self.executed_at_last_tick
         self.executed_at_last_tick = last_executed
         self.ticks += 1
+        self.refill_budgets()
         # Include non-members, but never answer them at once: two replicas that regard each other as
         # non-members would exchange STATUS for ever.
         out.broadcast(sorted({*self.others, *self.nonmember_progress}), self.status(stuck))
@@ -72,6 +74,7 @@ class CatchingUp(Section):
         self.follow_owners(out)
         if self.audits:
             self.on_audit_tick(out)
+        self.resume_view_change(out)
         if not self.entered:
             self.resend_view_change(out)
         elif stuck:
@@ -98,6 +101,7 @@ class CatchingUp(Section):
             self.client_key_report(),
             self.wanted_view,
             not self.is_proved,
+            takes_digests=True,
         )
 
     def client_key_report(self) -> bytes | None:
@@ -119,7 +123,7 @@ class CatchingUp(Section):
         """Return how many ticks of the status timer a message of `weight` bytes may take to
         arrive.
         """
-        return min(1 + weight // (BYTES_A_MS * self.options.status_ms), MAX_RESEND_TICKS)
+        return min(1 + weight // self.tick_bytes, MAX_RESEND_TICKS)
 
     def is_resend_tick(self, weight: int) -> bool:
         """Should a message of `weight` bytes be retransmitted now?  The larger the message, the
@@ -197,6 +201,8 @@ class CatchingUp(Section):
         self.record_member_progress(src, message, out)
         self.record_client_keys(src, message)
         self.hear_wanted_view(src, message)
+        if src in self.members:
+            self.takes_digests = self.takes_digests.set(src, message.takes_digests)
         if message.audits and src in self.members:
             self.auditing_peers |= {src}
         elif src in self.auditing_peers:
@@ -220,7 +226,7 @@ class CatchingUp(Section):
             behind = message.view < self.view or (message.view == self.view and not message.entered)
             new_view = self.new_view if behind else None
             if new_view is not None and self.is_resend_tick(prepared_bytes(new_view.view_changes)):
-                out.send(src, new_view)
+                self.send_within_budget(src, new_view, out)
         if message.stuck and self.by_macs and self.entered and message.view == self.view:
             self.resend_executed_votes(src, message, out)
 
@@ -234,10 +240,18 @@ class CatchingUp(Section):
         first = message.executed + 1
         self.write_archive()
         if self.archive.first <= first <= self.archive.last:
+            # A replica must catch up faster than the log grows, so only repetitions cost budget.
+            sent = self.sent_sequences.get(src, 0)
+            if first <= sent and not self.has_budget(src, CatchUp):
+                return
             last, _ = self.archive.fitting(first, certificate_bytes, self.sending_bytes)
             batches = self.archive.slice(first, last)
             if last > first or goes_on or self.is_resend_tick(certificate_bytes(batches[0])):
-                out.send(src, CatchUp(batches))
+                repeated = batches[: max(sent + 1 - first, 0)]
+                self.spend(src, CatchUp, sum(batch_bytes(each.batch) for each in repeated))
+                self.sent_sequences = self.sent_sequences.set(src, max(sent, last))
+                plain = (replace(each, commits=all_unpadded(each.commits)) for each in batches)
+                out.send(src, CatchUp(tuple(plain)))
         elif first < self.archive.first and message.source == self.id and self.proof:
             out.send_snapshot(src, State(self.saved, self.proof, self.content))
 

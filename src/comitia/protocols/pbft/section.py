@@ -5,12 +5,16 @@ grouped by the file that implements them.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
 
-from comitia.kernel import NodeId, Out, Slot
+from comitia.kernel import Message, NodeId, Out, Slot
 from comitia.protocols.pbft.keys import Keys
 from comitia.protocols.pbft.messages import (
+    AnyViewChange,
     Attestation,
     Batch,
+    BatchOrDigest,
     CatchUp,
     ClientRequest,
     Commit,
@@ -27,6 +31,12 @@ from comitia.protocols.pbft.messages import (
 )
 from comitia.protocols.pbft.proofs import Proofs
 from comitia.protocols.pbft.verifier import Proof, Verifier
+
+C = TypeVar("C", bound=AnyViewChange)
+Decision = tuple[int, tuple[BatchOrDigest, ...]]
+"""The checkpoint from which a new view starts, and the batches that it proposes again."""
+Decide = Callable[[tuple[C, ...]], Decision | None]
+"""Returns what follows from some VIEW-CHANGEs, or None if they do not suffice."""
 
 
 class Section(Proofs, ABC):
@@ -277,7 +287,11 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def enter(
-        self, stable: Stable, chosen: tuple[PrePrepare, ...], batches: tuple[Batch, ...], out: Out
+        self,
+        stable: Stable,
+        chosen: tuple[PrePrepare, ...],
+        batches: tuple[BatchOrDigest, ...],
+        out: Out,
     ) -> None:
         """Enter the new view, starting with the batches that its NEW-VIEW carries over from earlier
         views.
@@ -288,10 +302,74 @@ class Section(Proofs, ABC):
         self,
         new_view: NewView | UnsignedNewView,
         stable: Stable,
-        batches: tuple[Batch, ...],
+        batches: tuple[BatchOrDigest, ...],
         out: Out,
     ) -> None:
         """Enter a view as a backup, after its NEW-VIEW was verified."""
+
+    @abstractmethod
+    def resume_view_change(self, out: Out) -> None:
+        """Go on with a view change that has waited for time, for a budget or for a batch."""
+
+    # view_change_selection.py
+
+    @abstractmethod
+    def record_view_change(self, message: AnyViewChange) -> None:
+        """Keep the valid `message` as its sender's latest VIEW-CHANGE."""
+
+    @abstractmethod
+    def new_view_weight(self) -> int:
+        """Return for how many bytes the timer of a view change allows, whatever liars send."""
+
+    @abstractmethod
+    def may_select_for(self, src: NodeId) -> bool:
+        """Should a message of `src` make this replica try to begin its view at once?"""
+
+    @abstractmethod
+    def select(self, messages: Sequence[C], decide: Decide[C], out: Out) -> tuple[C, ...]:
+        """Return those of `messages` that go into the NEW-VIEW; none if the primary must wait."""
+
+    # batch_fetching.py
+
+    @abstractmethod
+    def send_fitting(self, to: tuple[NodeId, ...], message: AnyViewChange, out: Out) -> None:
+        """Send this replica's VIEW-CHANGE `message`, abridged if it exceeds its share."""
+
+    @abstractmethod
+    def held_batch(self, sequence: int, wanted: Digest) -> Batch | None:
+        """Return the batch for `sequence` with the digest `wanted`, if this replica has it."""
+
+    @abstractmethod
+    def missing_batches(self, start: int, batches: Sequence[BatchOrDigest]) -> dict[Digest, int]:
+        """Return those of the `batches` after `start` that this replica needs and lacks, each with
+        its sequence number.
+        """
+
+    @abstractmethod
+    def fetch(self, missing: Mapping[Digest, int], holders: Sequence[NodeId], out: Out) -> None:
+        """Ask for each `missing` batch, at most once a tick, in turn from each of `holders`."""
+
+    @abstractmethod
+    def forget_fetches(self) -> None:
+        """Stop fetching, and discard the fetched batches that no kept VIEW-CHANGE names."""
+
+    # budgets.py
+
+    @abstractmethod
+    def has_budget(self, peer: NodeId, kind: type[Message]) -> bool:
+        """May `peer` cause more work on messages of `kind` now?"""
+
+    @abstractmethod
+    def spend(self, peer: NodeId, kind: type[Message], size: int) -> bool:
+        """Charge `size` bytes to that budget and return True, unless it is exhausted."""
+
+    @abstractmethod
+    def send_within_budget(self, to: NodeId, message: Message, out: Out) -> None:
+        """Send an answer, unless `to` has lately asked for too many bytes of its kind."""
+
+    @abstractmethod
+    def refill_budgets(self) -> None:
+        """Refill all budgets by the bytes of one tick."""
 
     # slow_primary.py
 
@@ -373,6 +451,14 @@ class Section(Proofs, ABC):
         """
 
     # view_change_macs.py
+
+    @abstractmethod
+    def is_obsolete_view(self, view: int) -> bool:
+        """Has this replica entered or passed `view`, or is it of another configuration?"""
+
+    @abstractmethod
+    def begin_acknowledged_view(self, out: Out) -> None:
+        """As the new primary with MACs, send NEW-VIEW if the VIEW-CHANGEs suffice."""
 
     @abstractmethod
     def unsigned_view_change(self) -> UnsignedViewChange:

@@ -16,6 +16,7 @@ import msgspec
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import (
+    BYTES_A_MS,
     Evidence,
     Log,
     Map,
@@ -29,12 +30,14 @@ from comitia.kernel import (
 )
 from comitia.kernel.request import MARKER_PREFIX
 from comitia.protocols.pbft.keys import Ed25519, Keys, signed, statement
-from comitia.protocols.pbft.limits import Limits, limits_for
+from comitia.protocols.pbft.limits import CODEC_BYTES, Limits, limits_for
 from comitia.protocols.pbft.limits import max_faulty as max_faulty
 from comitia.protocols.pbft.messages import (
     ALWAYS_SIGNED,
+    PROOF_BYTES,
     Attestation,
     Batch,
+    BatchOrDigest,
     Checkpoint,
     ClientRequest,
     Commit,
@@ -277,6 +280,7 @@ class State(Replica):
         # Requests (section 4.1), and how long they may take (4.5.2).
         self.timestamp = 0  # of the last request that this replica has made
         self.arrivals = 0
+        self.excess_requests: Map[NodeId, Key] = Map()  # by the member that has forwarded it
         self.unsent: tuple[ClientRequest, ...] = ()  # made in this turn
         self.queue: tuple[ClientRequest, ...] = ()  # primary: requests without a sequence number
         self.read_no_op_due = False
@@ -317,6 +321,17 @@ class State(Replica):
         # This replica's own VIEW-CHANGE, and how often it was sent.
         self.own_view_change: ViewChange | UnsignedViewChange | None = None
         self.view_change_sends = 0
+        self.view_change_sizes: Map[NodeId, int] = Map()  # of `view_changes`, encoded
+        self.quorum_tick = 0  # when a quorum had asked for this view
+
+        # View changes with digests.
+        self.takes_digests: Map[NodeId, bool] = Map()  # as each member has last reported
+        self.wanted_batches: Map[Digest, tuple[int, int]] = Map()  # (attempts, tick of the last)
+        self.fetched_batches: Map[Digest, Batch] = Map()
+        # a valid NEW-VIEW that waits for batches, with what follows from it
+        self.pending_view: (
+            tuple[NewView | UnsignedNewView, Stable, tuple[BatchOrDigest, ...]] | None
+        ) = None
 
         # The primary of this view: how slow it is, and who wants another.
         self.unordered_ticks: Map[Key, int] = Map()  # of the requests without a PRE-PREPARE
@@ -329,6 +344,9 @@ class State(Replica):
         self.view_change_digests: Map[NodeId, Digest] = Map()  # the digests of `view_changes`
         self.acks: Map[tuple[NodeId, NodeId], ViewChangeAck] = Map()  # by (receiver, sender)
         self.received_new_views: Map[NodeId, UnsignedNewView] = Map()  # by the replica that sent it
+        # the digests of the VIEW-CHANGEs in each of those, by their senders
+        self.enclosed_digests: Map[NodeId, Map[NodeId, Digest]] = Map()
+        self.retains_too_much = False  # of P and Q before the stable checkpoint
 
         # Reports of others that they cannot prove.
         self.commit_reports: Map[int, Map[NodeId, Digest]] = Map()  # batches reported as committed
@@ -343,6 +361,8 @@ class State(Replica):
         # When each replica last reported its progress, and what it had executed by then.
         self.progress_reports: Map[NodeId, tuple[int, int]] = Map()
         self.entered_tick = 0  # the tick at which this view began
+        self.sent_sequences: Map[NodeId, int] = Map()  # the highest in a `CatchUp` to each replica
+        self.spent_bytes: Map[tuple[NodeId, str], int] = Map()  # see `budgets.py`
 
         # Changes of membership.
         self.reconfigure: Reconfigure | None = None  # the request of this member's operator
@@ -505,7 +525,22 @@ class State(Replica):
         faulty primary from exhausting the sequence numbers.
         """
         low = self.low
-        return low < sequence <= low + self.options.window
+        return low < sequence <= low + self.window
+
+    @property
+    def window(self) -> int:
+        """L: the option `window`, but no more than a view change of these members can carry."""
+        wanted, limits = self.options.window, self.limits
+        if wanted <= limits.window:
+            return wanted
+        # The primary's half must still reach the next checkpoint, with null requests alone.
+        distance = min(self.options.checkpoint_every, 1 + limits.window_bytes // 4 // PROOF_BYTES)
+        return max(limits.window, 2 * distance)
+
+    @property
+    def lowered_options(self) -> dict[str, int]:
+        """For `comitia.options.capped_options`; `options` keeps the value that members compare."""
+        return {"window": self.window}
 
     @property
     def limits(self) -> Limits:
@@ -521,6 +556,15 @@ class State(Replica):
     def sending_bytes(self) -> int:
         """The option `max_message_bytes`, but no more than a batch holds."""
         return min(self.options.max_message_bytes, self.limits.operation_bytes)
+
+    @property
+    def tick_bytes(self) -> int:
+        """The bytes that the timeouts expect a link to carry between two STATUS messages."""
+        return BYTES_A_MS * self.options.status_ms
+
+    def fits_frame(self, size: int) -> bool:
+        """Can the network carry a message of `size` encoded bytes?"""
+        return CODEC_BYTES + size <= self.largest_message
 
     def has_room(self, batch: Batch, room: int) -> bool:
         """Does `batch` fit into the log?  Together with the batches accepted since the stable
@@ -648,6 +692,8 @@ class State(Replica):
     def record_evidence(self, entry: Evidence) -> None:
         """Keep `entry`, in place of any earlier one for the same member and kind."""
         entry = replace(entry, key=self.keys.public_of(entry.replica) or b"")
+        if entry in self.evidence:
+            return  # a repeated lie must not cost a write
         entries = {(each.replica, each.kind): each for each in (*self.current_evidence, entry)}
         self.evidence = tuple(entries[key] for key in sorted(entries))
         if self.audits:

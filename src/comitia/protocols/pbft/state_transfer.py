@@ -13,6 +13,7 @@ import msgspec
 from comitia._deprecated.members import old_members
 from comitia.kernel import Compact, Log, Message, NodeId, Out, Slot, Table, received
 from comitia.protocols.pbft.messages import (
+    DIGEST_BYTES,
     Configuration,
     Digest,
     Executed,
@@ -21,12 +22,15 @@ from comitia.protocols.pbft.messages import (
     State,
     digest,
 )
+from comitia.protocols.pbft.padding import all_unpadded
 from comitia.protocols.pbft.record import ClusterRecord
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import above, is_new, max_faulty
 
 VOTES_PER_MEMBER = 8
 """The number of SAVEDs remembered of each member, since hosts are not equally fast."""
+MAX_PROOF_VOTES = 256
+"""The SAVEDs that count in a proof.  It has one for each member, unless a liar has added more."""
 
 
 @old_members("begin_with", "forget_batches", "proving", "take_over")
@@ -121,7 +125,7 @@ class StateTransfer(Section):
         earlier_votes = self.snapshot_votes.get(message.replica, ())
         if any(vote.sequence == message.sequence for vote in earlier_votes):
             return
-        if self.is_from(src, message):
+        if len(message.digest) <= DIGEST_BYTES and self.is_from(src, message):
             votes = sorted((*earlier_votes, message), key=lambda vote: vote.sequence)
             latest = votes[-VOTES_PER_MEMBER:]
             self.snapshot_votes = self.snapshot_votes.set(message.replica, tuple(latest))
@@ -214,7 +218,7 @@ class StateTransfer(Section):
         for members, keys in self.trusted_configurations:
             voters = {
                 vote.replica
-                for vote in message.proof
+                for vote in message.proof[:MAX_PROOF_VOTES]
                 if vote.replica in members and self.is_signed_by(keys, vote)
             }
             if len(voters) > max_faulty(len(members)):
@@ -235,7 +239,7 @@ class StateTransfer(Section):
         self.snapshot_schedule = self.snapshot_schedule.starting_at(executed.slot)
         self.content, self.requested_snapshots, self.tentative_digest = state.content, (), None
         self.unproved_snapshot = None
-        self.proof = state.proof
+        self.proof = trimmed_proof(state.proof)
         self.archive, self.unwritten = Log((), executed.sequence + 1), ()
         self.committed = above(self.committed, executed.sequence)
         self.snapshot = executed.slot
@@ -250,6 +254,13 @@ class StateTransfer(Section):
         if self.configuration.epoch != epoch:
             self.begin_configuration(out)
         self.execute_committed(out)
+
+
+def trimmed_proof(proof: tuple[Saved, ...]) -> tuple[Saved, ...]:
+    """Return the votes of `proof` that can count.  Those that this replica cannot verify stay,
+    because a replica that knows other members may need them.
+    """
+    return all_unpadded(proof[:MAX_PROOF_VOTES])
 
 
 def snapshot_digest(executed: Executed, content: Digest) -> Digest:

@@ -5,17 +5,17 @@ from __future__ import annotations
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, Table, fired, received
 from comitia.protocols.pbft.messages import (
-    Batch,
+    BatchOrDigest,
+    Digest,
     NewView,
     PrePrepare,
     Proposal,
     Stable,
     UnsignedNewView,
     ViewChange,
-    digest,
-    prepared_bytes,
+    digest_of,
 )
-from comitia.protocols.pbft.section import Section
+from comitia.protocols.pbft.section import Decision, Section
 
 
 @old_members("follow", "follow_others")
@@ -37,6 +37,7 @@ class ViewChanges(Section):
         self.accepted = Table()
         self.new_view, self.new_view_timer_set, self.timed_request = None, False, None
         self.consecutive_view_changes += 1
+        self.forget_fetches()
         self.forget_primary()
         out.cancel_timer("view-change")
         self.send_view_change(self.members, out)
@@ -55,7 +56,7 @@ class ViewChanges(Section):
                 )
             self.view_change_sends = 0
         self.view_change_sends += 1
-        out.broadcast(to, self.own_view_change)
+        self.send_fitting(to, self.own_view_change, out)
 
     @received(ViewChange)
     def on_view_change(self, src: NodeId, message: ViewChange, out: Out) -> None:
@@ -67,13 +68,16 @@ class ViewChanges(Section):
             return
         if self.entered and message.view == self.view:
             return  # `src` missed the NEW-VIEW, and its STATUS will show that
+        if len(message.prepared) > self.options.window:
+            return  # batches prepare only between the water marks
         if not self.is_view_change(message):
             if self.is_signed(message) and not all(map(self.is_complete, message.prepared)):
                 self.suspect(message.replica, "changes views with false proofs")
             return
-        self.view_changes = self.view_changes.set(message.replica, message)
+        self.record_view_change(message)
         self.join_view_change(out)
-        self.begin_view(out)
+        if self.may_select_for(src):
+            self.begin_view(out)
 
     def join_view_change(self, out: Out) -> None:
         """Join a view change once f + 1 replicas have asked for later views, since at least one of
@@ -88,9 +92,17 @@ class ViewChanges(Section):
             self.start_view_change(min(higher), out)
         supporters = sum(view >= self.view for view in views)
         if not self.entered and not self.new_view_timer_set and supporters >= self.quorum:
-            self.new_view_timer_set = True
-            size = prepared_bytes(self.view_changes.values())
-            out.set_timer("view-change", after=self.view_change_timeout(size))
+            self.new_view_timer_set, self.quorum_tick = True, self.ticks
+            out.set_timer("view-change", after=self.view_change_timeout(self.new_view_weight()))
+
+    def resume_view_change(self, out: Out) -> None:
+        pending, self.pending_view = self.pending_view, None
+        if pending is not None and not self.is_obsolete_view(pending[0].view):
+            self.enter_as_backup(*pending, out)
+        if self.by_macs:
+            self.begin_acknowledged_view(out)
+        else:
+            self.begin_view(out)
 
     # The new primary.
 
@@ -105,16 +117,24 @@ class ViewChanges(Section):
             for _, message in sorted(self.view_changes.items())
             if isinstance(message, ViewChange) and message.view == self.view
         )
-        if len(view_changes) < self.quorum:
+        view_changes = self.select(view_changes, self.decide_by_proofs, out)
+        if not view_changes:
             return
         stable, batches = self.choose(view_changes)
         pre_prepares = tuple(
-            self.signed(PrePrepare(self.view, sequence, digest(batch), self.id))
+            self.signed(PrePrepare(self.view, sequence, digest_of(batch), self.id))
             for sequence, batch in enumerate(batches, self.checkpoint_sequence(stable) + 1)
         )
         self.new_view = self.signed(NewView(self.view, view_changes, pre_prepares, self.id))
         out.broadcast(self.others, self.new_view)
         self.enter(stable, pre_prepares, batches, out)
+
+    def decide_by_proofs(self, view_changes: tuple[ViewChange, ...]) -> Decision | None:
+        """Return how the view starts, or None unless `view_changes` are those of a quorum."""
+        if len(view_changes) < self.quorum:
+            return None
+        stable, batches = self.choose(view_changes)
+        return self.checkpoint_sequence(stable), batches
 
     # The backups.
 
@@ -132,15 +152,17 @@ class ViewChanges(Section):
             or message.replica != self.primary_of(message.view)
             or message.replica == self.id
             or not self.may_enter(message.view)
+            or len(view_changes) > len(self.members)
             or len({each.replica for each in view_changes}) < self.quorum
             or any(each.view != message.view for each in view_changes)
             or not self.is_signed(message)
-            or not all(self.is_view_change(each) for each in view_changes)
+            or not all(map(self.is_signed, view_changes))  # first, since min-s rests on them
+            or not all(self.is_view_change(each, self.start_of(message)) for each in view_changes)
         ):
             return
         stable, batches = self.choose(view_changes)
         expected = tuple(
-            PrePrepare(message.view, sequence, digest(batch), message.replica)
+            PrePrepare(message.view, sequence, digest_of(batch), message.replica)
             for sequence, batch in enumerate(batches, self.checkpoint_sequence(stable) + 1)
         )
         proposed = message.pre_prepares
@@ -157,10 +179,15 @@ class ViewChanges(Section):
         self,
         new_view: NewView | UnsignedNewView,
         stable: Stable,
-        batches: tuple[Batch, ...],
+        batches: tuple[BatchOrDigest, ...],
         out: Out,
     ) -> None:
-        """Enter a view as a backup, after its NEW-VIEW was verified."""
+        """Enter a view as a backup, after its NEW-VIEW was verified and its batches are here."""
+        if missing := self.missing_batches(self.checkpoint_sequence(stable), batches):
+            if self.pending_view is None or self.pending_view[0].view < new_view.view:
+                self.pending_view = new_view, stable, batches
+                self.fetch(missing, (new_view.replica, *self.others), out)
+            return
         self.new_view, self.view = new_view, new_view.view
         self.enter(stable, new_view.pre_prepares, batches, out)
         for pre_prepare in new_view.pre_prepares:
@@ -170,7 +197,11 @@ class ViewChanges(Section):
     # All replicas.
 
     def enter(
-        self, stable: Stable, chosen: tuple[PrePrepare, ...], batches: tuple[Batch, ...], out: Out
+        self,
+        stable: Stable,
+        chosen: tuple[PrePrepare, ...],
+        batches: tuple[BatchOrDigest, ...],
+        out: Out,
     ) -> None:
         """Enter the new view, starting with the `batches` that may have committed in earlier views.
 
@@ -184,10 +215,15 @@ class ViewChanges(Section):
         self.forget_primary()
         out.cancel_timer("view-change")
         self.stabilise(stable)
-        self.accepted = Table()
+        proposals = []
         for each, batch in zip(chosen, batches, strict=True):
             if each.sequence > self.low:
-                self.accept(Proposal(each, batch))
+                held = self.held_batch(each.sequence, batch) if isinstance(batch, Digest) else batch
+                assert held is not None, "the caller has fetched it"
+                proposals.append(Proposal(each, held))
+        self.accepted = Table()
+        for proposal in proposals:
+            self.accept(proposal)
         self.last_assigned = self.checkpoint_sequence(stable) + len(chosen)
         self.view_changes = Map(
             {id: each for id, each in self.view_changes.items() if each.view > self.view}

@@ -16,19 +16,21 @@ A VIEW-CHANGE counts for others when enough replicas have received it from its s
 announce to all.
 
 **Differs** from the paper: the acknowledgements go to all, and NEW-VIEW carries the VIEW-CHANGEs,
-which carry batches, so that no replica has to request any.  The view continues from the last
+which carry batches if those fit (`batch_fetching.py`).  The view continues from the last
 checkpoint that f + 1 replicas call stable, and each replica keeps P and Q until a quorum does; so
-no digests of checkpoints are compared here.  Only the number of unstable batches bounds Q.
+no digests of checkpoints are compared here.  Q has a digest for each unstable batch and view.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from typing import TypeVar
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import (
-    Batch,
+    DIGEST_BYTES,
+    BatchOrDigest,
     Digest,
     Prepared,
     PrePrepare,
@@ -36,8 +38,11 @@ from comitia.protocols.pbft.messages import (
     UnsignedViewChange,
     ViewChangeAck,
     digest,
+    digest_of,
 )
-from comitia.protocols.pbft.section import Section
+from comitia.protocols.pbft.section import Decision, Section
+
+T = TypeVar("T")
 
 
 @old_members(
@@ -82,7 +87,7 @@ class AcknowledgedViewChanges(Section):
             and all(sequence > message.kept_from for sequence in sequences)
             and all(
                 proof.pre_prepare.view < message.view
-                and digest(proof.batch) == proof.pre_prepare.digest
+                and digest_of(proof.content) == proof.pre_prepare.digest
                 for proof in message.prepared
             )
             and all(
@@ -105,21 +110,23 @@ class AcknowledgedViewChanges(Section):
             return
         message_digest = digest(message)
         if self.view_change_digests.get(src) != message_digest:
-            if not self.is_well_formed(message):
+            if not self.is_well_formed(message) or not _lists_digests(message):
                 self.suspect(src, "changes views with what cannot be")
                 return
-            self.view_changes = self.view_changes.set(src, message)
+            self.record_view_change(message)
             self.view_change_digests = self.view_change_digests.set(src, message_digest)
         out.broadcast(self.others, ViewChangeAck(message.view, src, message_digest, self.id))
         self.join_view_change(out)
-        self.try_complete_view_change(out)
+        self.try_complete_view_change(out, src)
 
     @received(ViewChangeAck)
     def on_view_change_ack(self, src: NodeId, message: ViewChangeAck, out: Out) -> None:
+        if len(message.digest) > DIGEST_BYTES:
+            return
         are_members = {src, message.sender} <= set(self.members)
         if are_members and src == message.replica and not self.is_obsolete_view(message.view):
             self.acks = self.acks.set((src, message.sender), message)
-            self.try_complete_view_change(out)
+            self.try_complete_view_change(out, src)
 
     def is_obsolete_view(self, view: int) -> bool:
         """Can view change messages for `view` be ignored?  They can if this replica has already
@@ -141,11 +148,12 @@ class AcknowledgedViewChanges(Section):
             sender
         }
 
-    def try_complete_view_change(self, out: Out) -> None:
+    def try_complete_view_change(self, out: Out, src: NodeId = 0) -> None:
         """Try to complete the view change: as the new primary send NEW-VIEW, or as a backup accept
-        one.  Called when a view change message has arrived.
+        one.  Called when a view change message has arrived from `src`.
         """
-        self.begin_acknowledged_view(out)
+        if self.may_select_for(src):
+            self.begin_acknowledged_view(out)
         self.try_accept_new_view(out)
 
     # The new primary.
@@ -167,21 +175,20 @@ class AcknowledgedViewChanges(Section):
                 or len(self.acknowledgers(id, self.view_change_digests[id])) >= 2 * self.faults
             )
         )
+        view_changes = self.select(view_changes, self.decide, out)
         decision = self.decide(view_changes)
         if decision is None:
             return
         start, batches = decision
         pre_prepares = tuple(
-            PrePrepare(self.view, sequence, digest(batch), self.id)
+            PrePrepare(self.view, sequence, digest_of(batch), self.id)
             for sequence, batch in enumerate(batches, start + 1)
         )
         self.new_view = UnsignedNewView(self.view, start, view_changes, pre_prepares, self.id)
         out.broadcast(self.others, self.new_view)
         self.enter(self.stable_at(start), pre_prepares, batches, out)
 
-    def decide(
-        self, asking: Collection[UnsignedViewChange]
-    ) -> tuple[int, tuple[Batch, ...]] | None:
+    def decide(self, asking: Collection[UnsignedViewChange]) -> Decision | None:
         """Decide how the new view starts, from the VIEW-CHANGEs in `asking`.  Return the sequence
         number of its starting checkpoint, and the batches to propose again after it.  Return None
         if more VIEW-CHANGEs are needed.
@@ -200,7 +207,7 @@ class AcknowledgedViewChanges(Section):
             for message in complete
         ]
         accepted = [dict(message.pre_prepared) for message in complete]
-        batches: dict[int, Batch] = {}
+        batches: dict[int, BatchOrDigest] = {}
         for sequence in sorted(
             {sequence for each in prepared for sequence in each if sequence > start}
         ):
@@ -208,7 +215,7 @@ class AcknowledgedViewChanges(Section):
             q_entries = [dict(each.get(sequence, ())) for each in accepted]
             selected = self.choose_one(p_entries, q_entries)
             if selected is not None:
-                batches[sequence] = selected.batch
+                batches[sequence] = selected.content
             elif sum(proof is None for proof in p_entries) < self.quorum:
                 return None
         max_s = max(batches, default=start)
@@ -234,7 +241,8 @@ class AcknowledgedViewChanges(Section):
                 or _view_and_digest(each) == (view, batch_digest)
                 for each in said
             )
-            accepted = sum(each.get(batch_digest, -1) >= view for each in seen)  # A2
+            # A2.  No default can stand for "never", since a liar can name any view.
+            accepted = sum(batch_digest in each and each[batch_digest] >= view for each in seen)
             if unopposed >= self.quorum and accepted > self.faults:
                 return proof
         return None
@@ -244,22 +252,48 @@ class AcknowledgedViewChanges(Section):
     @received(UnsignedNewView)
     def on_unsigned_new_view(self, src: NodeId, message: UnsignedNewView, out: Out) -> None:
         """Record a NEW-VIEW, sent by the primary or forwarded by a backup that entered the view."""
+        if len(message.view_changes) > len(self.members):
+            return
         if src in self.members and not self.is_obsolete_view(message.view):
             self.received_new_views = self.received_new_views.set(src, message)
+            digests = Map({each.replica: digest(each) for each in message.view_changes})
+            self.enclosed_digests = self.enclosed_digests.set(src, digests)
             self.try_accept_new_view(out)
 
     def try_accept_new_view(self, out: Out) -> None:
-        """Enter a new view as a backup, if one of the received NEW-VIEWs can now be verified."""
-        for _, new_view in sorted(self.received_new_views.items()):
+        """Enter a new view as a backup, if one of the received NEW-VIEWs can now be verified.
+
+        Every acknowledgement leads here, so the contents of a NEW-VIEW are examined only once.
+        """
+        for src, new_view in sorted(self.received_new_views.items()):
+            if src not in self.received_new_views or self.is_obsolete_view(new_view.view):
+                continue
             senders = {id for id, other in self.received_new_views.items() if other == new_view}
-            if not self.is_obsolete_view(new_view.view) and self.is_valid_new_view(
-                new_view, senders
-            ):
+            if not self.is_authentic_new_view(new_view, senders):
+                continue
+            is_valid = self.is_valid_new_view(new_view, senders)
+            for id in senders:
+                self.received_new_views = self.received_new_views.delete(id)
+                self.enclosed_digests = self.enclosed_digests.delete(id)
+            if is_valid:
                 decision = self.decide(new_view.view_changes)
                 assert decision is not None
                 _, batches = decision
                 self.enter_as_backup(new_view, self.stable_at(new_view.start), batches, out)
                 return
+
+    def is_authentic_new_view(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
+        """Is `offer`, which the members in `saying` have sent, from its view's primary, and is each
+        VIEW-CHANGE in it from another member?  Further messages may still make it so.
+        """
+        primary, view_changes = self.primary_of(offer.view), offer.view_changes
+        return (
+            offer.replica == primary != self.id
+            and self.may_enter(offer.view)
+            and (primary in saying or len(saying) > self.faults)
+            and len({each.replica for each in view_changes}) == len(view_changes)
+            and all(self.is_authentic(each, saying) for each in view_changes)
+        )
 
     def is_valid_new_view(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
         """Is the NEW-VIEW message `offer` authentic, and does it propose exactly the batches that
@@ -268,16 +302,9 @@ class AcknowledgedViewChanges(Section):
         """
         primary, view_changes = self.primary_of(offer.view), offer.view_changes
         if (
-            offer.replica != primary
-            or primary == self.id
-            or not self.may_enter(offer.view)
-            or not (primary in saying or len(saying) > self.faults)
-            or len({each.replica for each in view_changes}) != len(view_changes)
+            not self.is_authentic_new_view(offer, saying)
             or any(each.view != offer.view for each in view_changes)
-            or not all(
-                self.is_authentic(each, saying) and self.is_well_formed(each)
-                for each in view_changes
-            )
+            or not all(map(self.is_well_formed, view_changes))
         ):
             return False
         decision = self.decide(view_changes)
@@ -285,7 +312,7 @@ class AcknowledgedViewChanges(Section):
             return False
         start, batches = decision
         expected = tuple(
-            PrePrepare(offer.view, sequence, digest(batch), primary)
+            PrePrepare(offer.view, sequence, digest_of(batch), primary)
             for sequence, batch in enumerate(batches, start + 1)
         )
         return (offer.start, offer.pre_prepares) == (start, expected)
@@ -297,7 +324,9 @@ class AcknowledgedViewChanges(Section):
         `saying` holds the members that have sent a NEW-VIEW containing this VIEW-CHANGE; they count
         as having received it directly.
         """
-        sender, message_digest = message.replica, digest(message)
+        sender = message.replica
+        enclosed = self.enclosed_digests.get(min(saying, default=0), Map())
+        message_digest = enclosed.get(sender) or digest(message)
         witnesses = (self.acknowledgers(sender, message_digest) | saying) - {sender}
         received_directly = (
             sender in saying or self.view_change_digests.get(sender) == message_digest
@@ -308,17 +337,29 @@ class AcknowledgedViewChanges(Section):
         """After entering a view, discard the stored view change messages for that view and earlier
         ones.
         """
-        self.view_change_digests = Map(
-            {
-                id: message_digest
-                for id, message_digest in self.view_change_digests.items()
-                if id in self.view_changes
-            }
-        )
+        self.view_change_digests = _only(self.view_change_digests, self.view_changes)
+        self.view_change_sizes = _only(self.view_change_sizes, self.view_changes)
         self.acks = Map({key: ack for key, ack in self.acks.items() if ack.view > self.view})
         self.received_new_views = Map(
             {id: each for id, each in self.received_new_views.items() if each.view > self.view}
         )
+        self.enclosed_digests = _only(self.enclosed_digests, self.received_new_views)
+        self.forget_fetches()
+
+
+def _only(by_member: Map[NodeId, T], members: Collection[NodeId]) -> Map[NodeId, T]:
+    return Map({id: value for id, value in by_member.items() if id in members})
+
+
+def _lists_digests(message: UnsignedViewChange) -> bool:
+    """Does each entry of Q name a digest?  Shorter ones take far more memory than bandwidth.
+
+    A correct primary of version 1.0.0 may enclose a VIEW-CHANGE without that in its NEW-VIEW.
+    """
+    return all(
+        entries and all(len(named) == DIGEST_BYTES for named, _ in entries)
+        for _, entries in message.pre_prepared
+    )
 
 
 def _view_and_digest(proof: Prepared) -> tuple[int, Digest]:

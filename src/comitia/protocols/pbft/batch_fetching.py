@@ -1,0 +1,106 @@
+"""View changes with digests instead of batches: section 4.4.
+
+No limit in bytes holds for all correct VIEW-CHANGEs: in each of its views, a faulty primary can let
+other batches prepare at a single replica.  So a VIEW-CHANGE that exceeds its share of the NEW-VIEW
+(`limits.py`) is *abridged*: it has the same proofs, but no batches.
+
+A replica fetches the batches that the new view keeps, and enters the view only when it has them
+all.  It then stores and promises just what it would after a NEW-VIEW with batches.
+
+**Differs** from the paper, where a VIEW-CHANGE never has batches.  Here it has them if they fit,
+which saves a round trip, and which version 1.0.0 needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from comitia.kernel import Map, NodeId, Out, received, replace
+from comitia.protocols.pbft.messages import (
+    AnyViewChange,
+    Batch,
+    BatchOrDigest,
+    Digest,
+    FetchBatch,
+    FetchedBatch,
+    ViewChange,
+    digest,
+    encoded_bytes,
+    omitted_digests,
+)
+from comitia.protocols.pbft.section import Section
+
+
+class BatchFetching(Section):
+    """Leaves the batches out of a large VIEW-CHANGE, and fetches those that others left out."""
+
+    def send_fitting(self, to: tuple[NodeId, ...], message: AnyViewChange, out: Out) -> None:
+        size = encoded_bytes(message)
+        if size <= self.limits.view_change_bytes:
+            out.broadcast(to, message)
+            return
+        if self.fits_frame(size):
+            # Version 1.0.0 would take an abridged VIEW-CHANGE for evidence against its sender.
+            older = [id for id in self.others if self.takes_digests.get(id) is False]
+            # With MACs, all must acknowledge the same form.  But a liar may pretend to be older,
+            # so the two forms take turns.
+            if older and self.by_macs and self.view % 2:
+                out.broadcast(to, message)
+                return
+            out.broadcast([id for id in to if id in older], message)
+        newer = [id for id in to if self.takes_digests.get(id, id == self.id)]
+        out.broadcast(newer, self.abridged(message))
+
+    def abridged(self, message: AnyViewChange) -> AnyViewChange:
+        """Return this replica's VIEW-CHANGE `message` without its batches."""
+        prepared = tuple(replace(proof, batch=()) for proof in message.prepared)
+        message = replace(message, prepared=prepared)
+        return self.signed(message) if isinstance(message, ViewChange) else message
+
+    def held_batch(self, sequence: int, wanted: Digest) -> Batch | None:
+        for entry in (self.prepared.get(sequence), self.accepted.get(sequence)):
+            if entry is not None and entry.pre_prepare.digest == wanted:
+                return entry.batch
+        return self.fetched_batches.get(wanted)
+
+    def missing_batches(self, start: int, batches: Sequence[BatchOrDigest]) -> dict[Digest, int]:
+        return {
+            batch: sequence
+            for sequence, batch in enumerate(batches, start + 1)
+            if isinstance(batch, Digest) and sequence > self.low
+            if self.held_batch(sequence, batch) is None
+        }
+
+    def fetch(self, missing: Mapping[Digest, int], holders: Sequence[NodeId], out: Out) -> None:
+        holders = [id for id in holders if self.takes_digests.get(id)]
+        for wanted, sequence in missing.items():
+            attempts, last_tick = self.wanted_batches.get(wanted, (0, -1))
+            if holders and last_tick < self.ticks:
+                self.wanted_batches = self.wanted_batches.set(wanted, (attempts + 1, self.ticks))
+                out.send(holders[attempts % len(holders)], FetchBatch(sequence, wanted))
+
+    @received(FetchBatch)
+    def on_fetch_batch(self, src: NodeId, message: FetchBatch, out: Out) -> None:
+        batch = self.held_batch(message.sequence, message.digest)
+        if batch is not None and src in self.members:
+            self.send_within_budget(src, FetchedBatch(batch), out)
+
+    @received(FetchedBatch)
+    def on_fetched_batch(self, src: NodeId, message: FetchedBatch, out: Out) -> None:
+        """Keep a batch that this replica has asked for.  A correct replica has accepted a batch
+        with that digest, so neither its size nor its requests need a check.
+        """
+        if not self.wanted_batches or (found := digest(message.batch)) not in self.wanted_batches:
+            return
+        self.wanted_batches = self.wanted_batches.delete(found)
+        self.fetched_batches = self.fetched_batches.set(found, message.batch)
+        self.resume_view_change(out)
+
+    def forget_fetches(self) -> None:
+        self.wanted_batches = Map()
+        if self.fetched_batches:
+            # If fetching takes longer than a view change may, the next one goes on with it.
+            named = set().union(*map(omitted_digests, self.view_changes.values()))
+            self.fetched_batches = Map(
+                {key: batch for key, batch in self.fetched_batches.items() if key in named}
+            )

@@ -1,0 +1,42 @@
+"""Budgets for the work that a peer's short message causes.  Not in the paper.
+
+A STATUS of twenty bytes can ask for megabytes.  So each peer has a token bucket for each kind of
+such work, which refills at the rate that the timeouts assume of a link.  An exhausted budget only
+delays a correct peer, since every request is repeated, and it affects no other peer or kind.
+"""
+
+from __future__ import annotations
+
+from comitia.kernel import Map, Message, NodeId, Out
+from comitia.protocols.pbft.messages import encoded_bytes
+from comitia.protocols.pbft.section import Section
+
+FREE_BYTES = 8 << 10
+"""Less work than this costs about as much as receiving a message, and is not counted."""
+
+
+class Budgets(Section):
+    """Counts the bytes that this replica sends or examines on behalf of each peer."""
+
+    def has_budget(self, peer: NodeId, kind: type[Message]) -> bool:
+        return self.spent_bytes.get((peer, kind.__name__), 0) < self.limits.burst_bytes
+
+    def spend(self, peer: NodeId, kind: type[Message], size: int) -> bool:
+        if not self.has_budget(peer, kind):
+            return False
+        if size >= FREE_BYTES:
+            key = peer, kind.__name__
+            self.spent_bytes = self.spent_bytes.set(key, self.spent_bytes.get(key, 0) + size)
+        return True
+
+    def send_within_budget(self, to: NodeId, message: Message, out: Out) -> None:
+        if self.has_budget(to, type(message)):
+            self.spend(to, type(message), encoded_bytes(message))
+            out.send(to, message)
+
+    def refill_budgets(self) -> None:
+        if self.spent_bytes:
+            refill = self.tick_bytes
+            self.spent_bytes = Map(
+                {key: size - refill for key, size in self.spent_bytes.items() if size > refill}
+            )

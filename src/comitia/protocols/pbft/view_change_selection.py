@@ -1,0 +1,100 @@
+"""Which VIEW-CHANGEs a new primary puts into its NEW-VIEW, and how long backups wait for that.
+
+Any valid ones are safe (section 4.4).  But those of a Byzantine replica may be huge, or name a
+batch that nobody supplies.  The primary leaves these out, as if they had not arrived.  The
+VIEW-CHANGEs of the correct replicas suffice, and each stays within its share (`limits.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+from comitia.kernel import NodeId, Out
+from comitia.protocols.pbft.messages import (
+    PROOF_BYTES,
+    AnyViewChange,
+    ViewChange,
+    batch_bytes,
+    encoded_bytes,
+    omitted_digests,
+    prepared_bytes,
+)
+from comitia.protocols.pbft.section import C, Decide, Section
+
+OUTLIER_TICKS = 2
+"""After a quorum has asked for its view, the primary waits so long before it uses an outlier."""
+
+
+class ViewChangeSelection(Section):
+    """Keeps a liar's VIEW-CHANGE from making the NEW-VIEW too large, or too late."""
+
+    def record_view_change(self, message: AnyViewChange) -> None:
+        self.view_changes = self.view_changes.set(message.replica, message)
+        self.view_change_sizes = self.view_change_sizes.set(message.replica, encoded_bytes(message))
+
+    def credible_size(self, sizes: Iterable[int], own: int) -> int:
+        """Return the largest of the members' `sizes` that a correct replica certainly reaches."""
+        return max([own, *sorted(sizes, reverse=True)[self.faults :]])
+
+    def new_view_weight(self) -> int:
+        own = sum(batch_bytes(proof.batch) for _, proof in self.prepared.items())
+        one_batch = self.limits.batch_bytes
+        sizes = [
+            max(own, one_batch) if omitted_digests(each) else prepared_bytes([each])
+            for each in self.view_changes.values()
+        ]
+        # One batch more, since it may have prepared at a single correct replica.
+        credible = len(sizes) * self.credible_size(sizes, own) + one_batch
+        return min(sum(sizes), credible, self.largest_message)
+
+    def without_outliers(self, messages: Iterable[C]) -> list[C]:
+        """Return those of `messages` that delay a NEW-VIEW by at most a tick more than a correct
+        replica's does.  Version 1.0.0 refuses abridged ones, so f replicas cannot impose them.
+        """
+        sizes = self.view_change_sizes
+        limit = self.credible_size(sizes.values(), sizes.get(self.id, 0)) + self.tick_bytes
+        small = [each for each in messages if sizes[each.replica] <= limit]
+        whole = [each for each in small if not omitted_digests(each)]
+        return small if len(small) - len(whole) > self.faults else whole
+
+    @property
+    def uses_outliers(self) -> bool:
+        return self.new_view_timer_set and self.ticks >= self.quorum_tick + OUTLIER_TICKS
+
+    def may_select_for(self, src: NodeId) -> bool:
+        if self.entered or self.primary_of(self.view) != self.id:
+            return False
+        messages = [each for each in self.view_changes.values() if each.view == self.view]
+        work = sum(
+            self.view_change_sizes[each.replica] + PROOF_BYTES * len(each.prepared)
+            for each in (messages if self.uses_outliers else self.without_outliers(messages))
+        )
+        return len(messages) < self.quorum or self.spend(src, ViewChange, work)
+
+    def select(self, messages: Sequence[C], decide: Decide[C], out: Out) -> tuple[C, ...]:
+        usual = self.without_outliers(messages)
+        selected = self.select_among(usual, decide, out)
+        if not selected and len(usual) < len(messages) and self.uses_outliers:
+            return self.select_among(messages, decide, out)
+        return selected
+
+    def select_among(self, messages: Sequence[C], decide: Decide[C], out: Out) -> tuple[C, ...]:
+        """Fetch the batches that `messages` lead to; meanwhile, try without their senders."""
+        while (decision := decide(fitting := self.smallest_that_fit(messages))) is not None:
+            missing = self.missing_batches(*decision)
+            if not missing:
+                return fitting
+            omitted = {each.replica: omitted_digests(each) for each in messages}
+            for wanted, sequence in missing.items():
+                self.fetch({wanted: sequence}, [id for id in omitted if wanted in omitted[id]], out)
+            messages = [each for each in messages if omitted[each.replica].isdisjoint(missing)]
+        return ()
+
+    def smallest_that_fit(self, messages: Sequence[C]) -> tuple[C, ...]:
+        """Return as many of `messages` as one NEW-VIEW holds, in their order."""
+        sizes = self.view_change_sizes
+        senders = sorted((each.replica for each in messages), key=sizes.__getitem__)
+        totals = dict(zip(senders, accumulate(sizes[id] for id in senders), strict=True))
+        room = self.limits.view_changes_bytes
+        return tuple(each for each in messages if totals[each.replica] <= room)
