@@ -15,6 +15,7 @@ from typing import Any
 from comitia.bft.messages import decode_reply, encode
 from comitia.bft.replica_service import ReplicaService
 from comitia.kernel import Map, NodeId, Protocol, Table, replace
+from comitia.kernel.limits import MAX_MESSAGE_BYTES
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.application_interface import HostAPI
@@ -87,6 +88,8 @@ class Attacker:
     liars: Mapping[NodeId, Sequence[str]]
     """The attacks of all Byzantine replicas, which collude."""
     seed: int = 0
+    largest_lie: int = MAX_MESSAGE_BYTES
+    """The most bytes in a message of the attack `oversize`."""
     _next_vote_s = _next_ballot_s = 0.0
     _ballots = 0
     _clients: dict[NodeId, bytes] = dataclasses.field(default_factory=dict)
@@ -113,7 +116,7 @@ class Attacker:
         liar = ServingLiar(
             node.id, node.founders, node.keys, node.options, liars, self.seed, attacks
         )
-        liar.permits = node.permits
+        liar.permits, liar.largest_lie = node.permits, self.largest_lie
         return liar
 
     def _make_server(self, make_server: Callable[[], Server]) -> Server:

@@ -42,8 +42,7 @@ from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import FlowControl
 from comitia.node.transport import frames
-from comitia.protocols.pbft.messages import PROOF_BYTES
-from comitia.protocols.pbft.state import LARGEST_BATCH
+from comitia.protocols.pbft.limits import LARGEST_BATCH, LARGEST_OPERATION
 from comitia.service.batching.linger import PAUSE_S, GatewayLinger
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.batching.polling import ClientPolling
@@ -68,7 +67,6 @@ UNCONFIRMED = NotExecuted(
 
 TIMED_OUT = NotExecuted(Reason.NO_ANSWER, "the replicas did not answer in time; try again")
 
-LARGEST_OPERATION = LARGEST_BATCH - 2 * PROOF_BYTES
 assert LARGEST_BATCH < frames.CLIENT_LIMIT
 
 

@@ -300,6 +300,8 @@ def test_a_key_has_two_batches_waiting_and_one_more_that_a_backup_awaits():
     assert len(world.nodes[1].waiting) == 2
     world.deliver(*((2, 1, each) for each in requests), (-2, 1, batch("x", client=-2)[0]))
     assert set(world.nodes[1].waiting) == {(-1, 1), (-1, 2), (-1, 3), (-2, 1)}
+    world.deliver(*((-2, 2, each) for each in batch(*"x" * 20, client=-2)))
+    assert len(world.nodes[2].waiting) == 8
 
 
 def test_a_peer_gets_new_batches_at_once_and_repeated_ones_within_its_budget():

@@ -116,7 +116,8 @@ class ByzantineCluster(SimulatedCluster):
         correct = server_factory(self.protocol, make_object=code, kept_code=kept)
         if config.node not in self.liars:
             return correct
-        return Attacker(config.node, self.liars, self.world.seed).take_over(*correct)
+        attacker = Attacker(config.node, self.liars, self.world.seed, largest_lie=1 << 16)
+        return attacker.take_over(*correct)
 
     def _add_checks(self, id: int, host: Host) -> None:
         if id not in self.guilty:

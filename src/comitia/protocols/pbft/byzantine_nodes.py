@@ -396,6 +396,8 @@ def replay(liar: Liar, to: NodeId, message: Message) -> Messages:
 
 def oversize(liar: Liar, to: NodeId, message: Message) -> Messages:
     """enlarges, repeats or sets to an extreme any field of any message, and hoards old proofs"""
+    if isinstance(message, Proposal) and not liar.old_proofs_room:
+        return ()  # the old proofs need a view change
     return (*large_lies(liar, to, message), message)
 
 

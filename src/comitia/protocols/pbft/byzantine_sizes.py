@@ -6,7 +6,7 @@ without a change here.  The sizes follow the node's largest message, which simul
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,10 +38,9 @@ MOST_ITEMS: Final = 1 << 16
 Path = tuple[str | int, ...]
 """Leads to a field, by names in records and by indexes in tuples and unions."""
 
-type_of = cache(types.type_info)
+type_of: Callable[[type[Message]], types.Type] = cache(types.type_info)
 
 
-@cache
 def fields_of(kind: type[Message]) -> tuple[Path, ...]:
     """Return the path of every number, string and list in messages of `kind`, at any depth."""
     return tuple(_paths(type_of(kind)))
@@ -120,7 +119,7 @@ def _changed(liar: Liar, value: Any, kind: types.Type, path: Path, room: int) ->
 def _grown(liar: Liar, value: Any, room: int) -> Any:
     if isinstance(value, int):
         return EXTREMES[liar.random_below(len(EXTREMES))]
-    if isinstance(value, tuple):
+    if isinstance(value, tuple):  # each item costs its receiver as much time as hundreds of bytes
         return value + value[-1:] * min(room // encoded_bytes(value[-1]), MOST_ITEMS, room >> 8)
     return value + "x" * room if isinstance(value, str) else _padding(len(value) + room)
 

@@ -28,6 +28,10 @@ from comitia.protocols.pbft.state import (
 
 COUNTER_BITS = 40
 """A timestamp holds the replica's number of starts above a counter of this many bits."""
+REQUESTS_PER_CLIENT = 8
+"""The waiting requests of a client's key, behind which all others queue.  A correct client has one
+in flight, but a replica may lag, or hold some that the client has given up.
+"""
 RECENT_TICKS = 5
 """A replica counts as running for this many ticks after its last STATUS."""
 MAX_REPORT_BYTES = 1 << 17
@@ -136,8 +140,8 @@ class Requests(Section):
         sizes = [
             size_of(each) for _, each in self.waiting.values() if each.client == request.client
         ]
-        # a window each for the client's current and previous process
-        has_place = len(sizes) < 2 * CLIENT_WINDOW
+        # A member has a window each for its current and its previous process.
+        has_place = len(sizes) < (2 * CLIENT_WINDOW if request.client > 0 else REQUESTS_PER_CLIENT)
         return has_place and sum(sizes, size_of(request)) <= self.limits.client_bytes
 
     def takes_excess_from(self, src: NodeId) -> bool:
