@@ -36,7 +36,7 @@ from comitia.node.transport.peer_status import PeerReport
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
-from comitia.protocols.pbft.messages import ClientRequest
+from comitia.protocols.pbft.messages import ClientRequest, Executed, State
 
 CORRECT, LIAR, CLIENT = (1, 2, 3), 4, -2
 LOAD = RedisLoad("SET", "set", 16, 1)
@@ -71,6 +71,14 @@ def some_signature(keys: Path) -> bytes:
     return client_key(keys).sign(b"")
 
 
+@cache
+def short_values() -> bytes:
+    """Return a message with as many values as a replica decodes, of one byte each."""
+    timestamps = (-9,) * (PROTOCOL.codec.max_values - 100)
+    state = State(Executed(clients=((CLIENT, timestamps),)), (), b"")
+    return frames.frame(frames.MESSAGE, PROTOCOL.codec.encode(state))
+
+
 def reads(keys: Path, number: int) -> bytes:
     """Return a hundred read-only queries."""
     return frames.frame(frames.APPLICATION, encode(ReplicaQuery(-number, [[b"GET", b"k"]]))) * 100
@@ -79,6 +87,7 @@ def reads(keys: Path, number: int) -> bytes:
 FLOODS: dict[str, tuple[int, Callable[[Path, int], bytes]]] = {
     "replica: small forgeries": (LIAR, partial(forged, 0)),
     "replica: largest frames": (LIAR, partial(forged, frames.LIMIT - 1024)),
+    "replica: short values": (LIAR, lambda keys, number: short_values()),
     "client: forgeries of 4 MiB": (CLIENT, partial(forged, 4 << 20)),
     "client: reads": (CLIENT, reads),
     "client: small writes": (CLIENT, partial(write, 3)),

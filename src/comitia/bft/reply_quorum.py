@@ -13,12 +13,13 @@ from comitia.bft.messages import DIGEST_BYTES, ReplicaReply, digest
 from comitia.kernel import NodeId
 from comitia.kernel.codec import MALFORMED
 from comitia.machines.reply import Reply
-from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.outcome import Outcome, Unknown
 
+MAX_CALLS = 1 << 18
+"""More calls than a gateway puts into one request."""
 # Decoded, short items take many times their size.  An audited call has a reply and two digests.
 _ObjectReply = bytes | int | Annotated[list[bytes], msgspec.Meta(max_length=3)]
-_ObjectReplies = Annotated[list[_ObjectReply], msgspec.Meta(max_length=MAX_BATCH)]
+_ObjectReplies = Annotated[list[_ObjectReply], msgspec.Meta(max_length=MAX_CALLS)]
 
 
 @dataclass(frozen=True, slots=True)

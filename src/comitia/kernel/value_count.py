@@ -20,8 +20,11 @@ _SCALARS: Final = {
 """By first byte, how many bytes follow it."""
 
 
-def check_value_count(data: bytes, limit: int) -> None:
-    """Raise ValueError if `data` has more than `limit` values, or a map or an extension type."""
+def check_value_count(data: bytes, limit: int) -> int:
+    """Return the number of values in `data`.
+
+    Raises ValueError if it has more than `limit`, or a map or an extension type.
+    """
     position, visited, announced = 0, 0, 1
     while visited < announced and position < len(data):
         first = data[position]
@@ -40,3 +43,4 @@ def check_value_count(data: bytes, limit: int) -> None:
             raise ValueError(f"no record has a value of type {first:#x}")
         if announced > limit:
             raise ValueError(f"more than {limit} values")
+    return announced

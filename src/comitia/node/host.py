@@ -365,12 +365,13 @@ class Host(Delivery):
         if self._closing or not self.started:
             return  # lost, as messages may be
         if kind == frames.MESSAGE:
+            size = self.links.weigh(src, payload) if self.links.byzantine else len(payload)
             try:
                 message = self.protocol.codec.decode(payload)
             except DecodeError as error:
                 raise FrameError(str(error)) from error
             self.enqueue_message(src, message)
-            self._inbox_bytes += len(payload)
+            self._inbox_bytes += size
             if self._inbox_bytes >= INBOX_BYTES:
                 self.links.pause(paused=True)
                 self.wake()

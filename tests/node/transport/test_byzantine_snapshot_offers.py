@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -32,7 +33,7 @@ class Wire:
 
     def __init__(self, lies: bool) -> None:
         self.byzantine, self.said = lies, []  # type: ignore[var-annotated]
-        self.throttle = Throttle(lambda: 1)
+        self.throttle, self.weigh = Throttle(lambda: 1), Mock()
 
     def send(self, to: int, kind: int, payload: bytes) -> bool:
         self.said.append((to, kind))
@@ -95,7 +96,11 @@ class Network:
             return True
 
         return SimpleNamespace(
-            byzantine=True, throttle=Throttle(lambda: 1), send=send, flush=lambda: None
+            byzantine=True,
+            throttle=Throttle(lambda: 1),
+            weigh=Mock(),
+            send=send,
+            flush=lambda: None,
         )
 
 

@@ -5,11 +5,16 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from msgspec.msgpack import encode
 from virtual_loop import run
 
+from comitia.node.storage.merkle import PIECE_BYTES
+from comitia.node.storage.snapshots import SnapshotId
 from comitia.node.transport import frames, throttle
 from comitia.node.transport.peer_connection import InboundConnection
+from comitia.node.transport.snapshot_transfer import Chunk
 from comitia.node.transport.throttle import BURST_FRAMES, FRAMES_PER_S, Debts, Throttle
+from comitia.node.transport.untrusted import FRAME_LIMITS, VALUE_BYTES, weight_of
 
 
 @pytest.mark.parametrize("replicas", [4, 7, 16, 31])
@@ -70,3 +75,14 @@ def test_pongs_do_not_pile_up_for_a_peer_that_reads_nothing(buffered_bytes, pong
         assert connection.transport.write.call_count == pongs
 
     run(main())
+
+
+@pytest.mark.parametrize("value", [-9, {}])
+def test_a_message_of_short_values_weighs_far_more_than_its_bytes(value):
+    assert weight_of(encode([value] * 5000)) >= 5000 * VALUE_BYTES
+    assert weight_of(usual := encode([bytes(64)] * 100)) == len(usual)
+
+
+def test_a_piece_of_the_largest_snapshot_fits_the_limit_of_its_frame():
+    chunk = Chunk(SnapshotId(*[1 << 62] * 3), 1 << 62, bytes(PIECE_BYTES), (bytes(32),) * 62)
+    assert len(encode(chunk)) <= FRAME_LIMITS[frames.CHUNK]

@@ -44,7 +44,7 @@ from comitia.node.transport.peer_connection import (
 )
 from comitia.node.transport.peer_status import PeerReport, ReportError
 from comitia.node.transport.throttle import HANDSHAKE_FRAMES, SYNC_FRAMES, Throttle
-from comitia.node.transport.untrusted import FRAME_LIMITS, bounded_report
+from comitia.node.transport.untrusted import FRAME_LIMITS, bounded_report, weight_of
 from comitia.system import random
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
@@ -708,6 +708,12 @@ class PeerLinks:
             self._on_report(src, payload)
         else:
             self._receiver.on_frame(src, kind, payload)
+
+    def weigh(self, src: NodeId, message: bytes) -> int:
+        """Charge `src`, which may be Byzantine, for decoding `message`, and return its weight."""
+        weight = weight_of(message)
+        self.throttle.bytes.charge(src, weight - len(message))
+        return weight
 
     def _on_report(self, src: NodeId, payload: bytes) -> None:
         try:

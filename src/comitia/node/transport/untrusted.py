@@ -1,4 +1,4 @@
-"""Bounds for what a peer that may be Byzantine sends outside the protocol.
+"""Bounds for what a peer that may be Byzantine sends.
 
 A node stores the addresses and disks of its peers, and repeats them in its own handshakes.  If one
 peer could make those exceed `frames.HANDSHAKE_LIMIT`, correct nodes would never connect again.
@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from comitia.kernel import replace
+from comitia.kernel.value_count import check_value_count
 from comitia.node.storage.identity import bounded_disk, bounded_disks
-from comitia.node.storage.merkle import PIECE_BYTES
 from comitia.node.transport import frames
 from comitia.node.transport.peer_status import PeerReport
 
@@ -19,12 +19,27 @@ FRAME_LIMITS: Final = {
     frames.REPORT: frames.HANDSHAKE_LIMIT,  # a handshake contains a report and a book
     frames.BOOK: frames.HANDSHAKE_LIMIT,
     frames.PROGRESS: frames.HANDSHAKE_LIMIT,
-    frames.CHUNK: 2 * PIECE_BYTES,
+    frames.CHUNK: 1 << 18,  # a piece of 128 KiB, and its proof
 }
 """The largest payloads of these kinds.  Decoded, short items take many times their size."""
+VALUE_BYTES: Final = 14
+"""Digests and signatures make the values of correct messages about this long, on average."""
+UNWEIGHED_BYTES: Final = 4 << 10
+"""A message up to this size is cheap to decode, whatever it holds."""
 MAX_SYNC_MS: Final = 3_600_000.0
 LAST_EXPIRY_S: Final = float(1 << 37)
 """A date in the year 6325, which Python can still print."""
+
+
+def weight_of(message: bytes) -> int:
+    """Return the size of a correct message that takes as much time and memory to decode."""
+    if len(message) <= UNWEIGHED_BYTES:
+        return len(message)
+    try:
+        values = check_value_count(message, frames.LIMIT // VALUE_BYTES)
+    except ValueError:  # the codec decides whether to refuse it
+        values = len(message)
+    return min(max(len(message), values * VALUE_BYTES), frames.LIMIT)
 
 
 def bounded_report(report: PeerReport) -> PeerReport:
