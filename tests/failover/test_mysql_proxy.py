@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import weakref
 
 from msgspec.structs import replace
 
 from comitia.failover.proxy import Proxy, Route
-from comitia.system import event_loop
+from comitia.system import event_loop, gc
 from comitia.system.ports import free_ports
 
 
@@ -69,6 +70,22 @@ def test_a_connection_waits_through_a_dead_primary_and_a_change_for_the_next_one
             assert await reader.readexactly(3) == b"db2"
 
     asyncio.run(run())
+
+
+def test_a_closed_connection_is_freed_without_the_garbage_collector():
+    async def run():
+        async with asyncio.timeout(60), proxied(hold_s=60) as (proxy, connect):
+            proxy.follow(await route_to("db1", 1))
+            reader, writer = await connect()
+            await reader.readexactly(3)
+            [client] = map(weakref.ref, proxy.clients)
+            await client().opening
+            writer.close()
+            while client() is not None:
+                await asyncio.sleep(0.01)
+
+    with gc.paused():
+        event_loop.run(run())
 
 
 def test_without_a_primary_or_a_free_place_a_client_gets_an_error_packet():

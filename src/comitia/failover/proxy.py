@@ -70,6 +70,7 @@ class _End(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         if self.other is not None:
             self.other.transport.close()  # after it has sent what it holds
+            self.other = None  # the two ends must not keep each other alive
 
 
 class _Client(_End):
