@@ -102,9 +102,13 @@ class Credentials:
     async def open(self, at: Address) -> Stream:
         """Connect to a node's Redis port and log in.  Raises OSError."""
         reader, writer = await open_stream(at, self.tls)
-        if self.auth_command:
-            writer.write(self.auth_command)
-            _check_auth_reply(await reader.readline())
+        try:
+            if self.auth_command:
+                writer.write(self.auth_command)
+                _check_auth_reply(await reader.readline())
+        except BaseException:
+            writer.transport.abort()
+            raise
         return reader, writer
 
     def connect(self, at: Address, timeout_s: float) -> socket.socket:

@@ -64,7 +64,8 @@ class Discovery:
 
     def avoid(self, address: Address | None) -> None:
         """Note that the member at `address` has failed a request."""
-        self._failed_s = self._failed_s | {address: time.monotonic()}
+        recent = {at: failed_s for at, failed_s in self._failed_s.items() if self._avoids(at)}
+        self._failed_s = recent | {address: time.monotonic()}
 
     def _avoids(self, address: Address | None) -> bool:
         failed_s = self._failed_s.get(address)
@@ -75,7 +76,7 @@ class Discovery:
             return [None]
         first = () if self._leader is None or target.options.stale else (self._leader,)
         known = dict.fromkeys((*first, *self._given, *self._learned))
-        return sorted(known, key=lambda at: self._failed_s[at] if self._avoids(at) else -1.0)
+        return sorted(known, key=lambda at: self._failed_s.get(at, -1) if self._avoids(at) else -1)
 
     def _open(self, target: SqlTarget, address: Address | None, hello: Hello) -> Channel:
         """Return a channel to `address`.  Raises OSError, or HranaError if retrying is useless."""
