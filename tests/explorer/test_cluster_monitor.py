@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from comitia.explorer.cluster_monitor import ClusterChange, ClusterMonitor
+from comitia.explorer.cluster_monitor import MAX_SILENT_ADDRESSES, ClusterChange, ClusterMonitor
 from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.ops.cluster_status import ClusterStatus
 from comitia.system.operator_statistics import Summary, Usage
@@ -131,6 +131,31 @@ def test_when_nobody_answers_the_last_picture_stays_and_says_so() -> None:
     watch.poll(2000)
     assert "127.0.0.1:1" in watch.view.unreachable
     assert len(watch.view.members) == 3
+
+
+def test_the_commands_of_the_page_do_not_pile_up_while_nobody_answers() -> None:
+    watch = ClusterMonitor([])
+    watch.note(1000, told(said(1, commands=500)))
+    watch.count_own_commands(200)
+    watch.poll(1500)
+    assert not watch._asked
+    watch.note(2000, told(said(1, commands=720)))
+    assert watch.view.rates == [(2000, 20)]
+
+
+def test_only_the_given_and_the_latest_addresses_of_a_moving_member_are_polled(monkeypatch) -> None:
+    asked = []
+
+    def poll_nodes(nodes, *arguments, **options):
+        asked.append(nodes)
+        return ClusterStatus({1: said(1)}, {}, {1: f"pod{len(asked)}:7201"})
+
+    monkeypatch.setattr("comitia.explorer.cluster_monitor.poll_nodes", poll_nodes)
+    watch = ClusterMonitor(["given:7201"])
+    for now_ms in range(31):
+        watch.poll(now_ms)
+    latest = (f"pod{30 - age}:7201" for age in range(1 + MAX_SILENT_ADDRESSES))
+    assert asked[-1] == (*latest, "given:7201")
 
 
 def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate() -> None:

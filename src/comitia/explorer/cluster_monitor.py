@@ -28,6 +28,8 @@ IDLE_POLL_INTERVAL_S: Final = 10.0
 TIMEOUT_S: Final = 1.0
 MAX_CHANGES: Final = 200
 MAX_RATES: Final = 300
+MAX_SILENT_ADDRESSES: Final = 12
+"""How many discovered addresses are still polled after they have stopped answering."""
 
 _amounts = re.compile(r"(?<![n\d.,])\d[\d.,]*")  # numbers, except in node names such as n2
 
@@ -108,7 +110,7 @@ class ClusterMonitor:
 
     def __init__(self, nodes: Iterable[str]) -> None:
         """`nodes` are the HTTP addresses of some nodes; the monitor discovers the others."""
-        self._nodes = tuple(nodes)
+        self._nodes = self._given = tuple(nodes)
         self._replicas: dict[int, str] = {}
         self._changes: deque[ClusterChange] = deque(maxlen=MAX_CHANGES)
         self._rates: deque[tuple[int, float]] = deque(maxlen=MAX_RATES)
@@ -136,11 +138,12 @@ class ClusterMonitor:
         """
         self._asked.append(commands)
 
+    def _take_own_commands(self) -> int:
+        return sum(self._asked.popleft() for _ in range(len(self._asked)))
+
     def _client_commands(self, answered: int) -> int:
         """Subtract the dashboard's own commands from the count `answered`, and return the rest."""
-        new = 0
-        while self._asked:
-            new += self._asked.popleft()
+        new = self._take_own_commands()
         own = min(answered, max(0, self._own + new))
         self._own = max(0, min(new, self._own + new - own))  # older ones were never executed
         return answered - own
@@ -156,11 +159,11 @@ class ClusterMonitor:
         try:
             polled = poll_nodes(self._nodes, TIMEOUT_S, only_reads=True)
         except (ConnectionError, NoAgreement) as error:
-            self.view = msgspec.structs.replace(self.view, at_ms=now_ms, unreachable=str(error))
+            self._note_unreachable(now_ms, str(error))
             return
         if self._replicas and not isinstance(polled.found, ReplicaStatuses):
             reason = "the replicas that still answer now report another protocol"
-            self.view = msgspec.structs.replace(self.view, at_ms=now_ms, unreachable=reason)
+            self._note_unreachable(now_ms, reason)
             return
         self.note(now_ms, polled)
         if isinstance(polled.found, ReplicaStatuses):
@@ -172,7 +175,13 @@ class ClusterMonitor:
                 }
                 self._nodes = tuple(self._replicas.values())
         else:
-            self._nodes = tuple(dict.fromkeys((*polled.entry_points, *self._nodes)))
+            current = polled.entry_points
+            silent = [at for at in self._nodes if at not in current][:MAX_SILENT_ADDRESSES]
+            self._nodes = tuple(dict.fromkeys((*current, *silent, *self._given)))
+
+    def _note_unreachable(self, now_ms: int, reason: str) -> None:
+        self.view = msgspec.structs.replace(self.view, at_ms=now_ms, unreachable=reason)
+        self._own += self._take_own_commands()  # the Redis ports may still answer the page
 
     def note(self, now_ms: int, polled: ClusterStatus) -> None:
         """Update the view of the cluster from the statuses that the nodes reported."""
