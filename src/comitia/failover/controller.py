@@ -70,6 +70,16 @@ class ControllerLog:
         """Return the newest claim of leadership, by a linearizable read; 0 if that fails."""
         return await self._execute(self.service.read, [b"MYSQL"])
 
+    async def record_schedule(self, schedule: Schedule) -> bool:
+        """Commit `schedule` if it has changed; return False if its epoch has ended."""
+        state = self.machine.state
+        if schedule.epoch != state.topology.epoch:
+            return False
+        # Until all controllers are upgraded, only the leader remembers the schedule.
+        if self.service.usable >= INVENTORY_LEVEL and schedule != state.schedule:
+            return bool(await self.write(schedule))
+        return True
+
     async def _execute(self, call: Callable[..., None], command: Command) -> int:
         replies: asyncio.Queue[Sequence[object]] = asyncio.Queue()
         call([command], sum(map(len, command)), replies.put_nowait)
@@ -95,7 +105,9 @@ class Leader:
         for name, agent in self.agents.items():
             agent.headroom.raised = replicated.machine.state.limits.get(name)
         self.write_probe = WriteProbe(settings, self._tracker)
-        self.schedule = ScheduleKeeper(replicated.machine.state.schedule, self._record_schedule)
+        self.schedule = ScheduleKeeper(
+            replicated.machine.state.schedule, replicated.record_schedule
+        )
         self._verified: tuple[int, int] | None = None
         """The epoch and the time at which a replica was last seen with the probe's write."""
         self._counted_probes: set[Position] = set()
@@ -324,15 +336,6 @@ class Leader:
     async def _keep_schedule(self, primary: str) -> None:
         await self.schedule.run(lambda: self._link(primary), self.topology.epoch)
 
-    async def _record_schedule(self, schedule: Schedule) -> bool:
-        if schedule.epoch != self.topology.epoch:
-            return False
-        # Until all controllers are upgraded, only this leader remembers the schedule.
-        upgraded = self._log.service.usable >= INVENTORY_LEVEL
-        if upgraded and schedule != self._log.machine.state.schedule:
-            return bool(await self._log.write(schedule))
-        return True
-
     async def _record_limits(self) -> None:
         while True:
             raised = {n: limit for n, a in self.agents.items() if (limit := a.headroom.raised)}
@@ -397,6 +400,7 @@ class Controller:
                 except* LeadershipLost:
                     log.info("this controller no longer acts on the servers")
                 finally:
+                    self.leader.agents.clear()  # they refer to it
                     self.leader = None
             else:
                 await asyncio.sleep(TICK_S)
