@@ -195,6 +195,47 @@ def test_the_precision_of_new_code_takes_effect_at_the_switch(install):
     assert call(machine, old, "run") == "0.33"
 
 
+CHANGES_ITS_CONTEXT = """
+import contextvars, decimal
+import comitia
+
+tenant = contextvars.ContextVar("tenant", default="nobody")
+tenant.set("the importer")
+
+def look_and_change(digits):
+    seen = f"{tenant.get()} {decimal.Decimal(1) / 3}"
+    tenant.set("a method")
+    decimal.getcontext().prec = digits
+    return seen
+
+class App:
+    version = 1
+
+    def __init__(self):
+        self.seen = [look_and_change(3)]
+
+    def upgrade(self, old):
+        self.seen.append(look_and_change(4))
+
+    @comitia.command
+    def run(self) -> object:
+        self.seen.append(look_and_change(5))
+        return self.seen
+"""
+
+
+def test_only_the_precision_that_the_constructor_chooses_outlasts_a_call(install):
+    kept, old = {}, install(CHANGES_ITS_CONTEXT)
+    before = founded(old, kept)
+    assert call(before, old, "run") == ["nobody 0.333"] * 2
+    _imports.clear()
+    new = install(CHANGES_ITS_CONTEXT.replace("version = 1", "version = 2"))
+    machine = restarted(before, new, kept)
+    assert call(machine, old, "run") == ["nobody 0.333"] * 3
+    vote(machine, new)
+    assert call(machine, old, "run") == ["nobody 0.333"] * 5
+
+
 def test_the_digest_covers_helpers_and_not_line_ends(install):
     digest = install(FIRST).digest
     assert install(FIRST.replace("\n", "\r\n")).digest == digest != install(FIRST, "hello").digest

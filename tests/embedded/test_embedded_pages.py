@@ -6,10 +6,13 @@ import os
 import re
 import subprocess
 import sys
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from programs import release
 
+from comitia.embedded.testing import Replicas
 from comitia.ops.local_cluster import Ports
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -82,3 +85,14 @@ def test_the_page_for_workers_runs(tmp_path):
     files("python/embedded.md", tmp_path)
     assert files("python/workers.md", tmp_path) == []
     run(tmp_path, "-c", "import app; assert app.application({}, print) == [b'1 chairs\\n']")
+
+
+@pytest.mark.heavy
+def test_the_recipes_round_half_up_and_undo_a_failed_command():
+    recipes = [each for each in blocks("python/embedded.md") if re.match("# (till|bank)", each)]
+    program, replicas = release("".join(recipes)), Replicas()
+    till, bank = replicas(program.Till)[0], replicas(program.Bank)[0]
+    assert till.book(Decimal("0.125")) == Decimal("0.13")
+    with pytest.raises(KeyError):
+        bank.move("cash", "nobody", 30)
+    assert bank.move("cash", "savings", 30) == 70

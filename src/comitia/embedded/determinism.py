@@ -2,19 +2,28 @@
 
 Every member executes a command at another moment, so `time.time()` and `random` would give each a
 different result.  These functions give all members the same.
+
+Context variables differ between members as well, and `decimal` keeps its settings in one.  So the
+code of a replicated class always runs in a `contextvars.Context` of its own.
 """
 
 from __future__ import annotations
 
 import time
-from contextvars import ContextVar
+from collections.abc import Callable
+from contextvars import Context, ContextVar
+from decimal import Context as DecimalContext
+from decimal import setcontext
 from hashlib import blake2b
 from random import Random
+from typing import TypeVar
 from uuid import UUID, uuid4
+
+R = TypeVar("R")
 
 
 class ExecutionContext:
-    """A context manager that sets the time, the random seed and the caller of a method.
+    """The time, the random seed and the caller of a method, during `run` or a `with` block.
 
     Meanwhile, the methods of `instance` call each other as they were in `version` of its class.
     """
@@ -29,6 +38,19 @@ class ExecutionContext:
         self.rng: Random | None = None
         self.uuids = 0
 
+    def run(
+        self, function: Callable[..., R], *args: object, decimals: DecimalContext | None = None
+    ) -> R:
+        """Return `function(*args)`, which sees no other context variable, and leaves none behind.
+
+        It computes with `decimals`, or else with a copy of `decimal.DefaultContext`.
+        """
+        variables = Context()
+        variables.run(_context.set, self)
+        if decimals is not None:
+            variables.run(setcontext, decimals)
+        return variables.run(function, *args)
+
     def __enter__(self) -> None:
         self._token = _context.set(self)
 
@@ -37,6 +59,11 @@ class ExecutionContext:
 
 
 _context: ContextVar[ExecutionContext | None] = ContextVar("comitia_moment", default=None)
+
+
+def construct(make: Callable[[], R]) -> R:
+    """Return `make()`, which sees no context variable of its caller, and leaves none behind."""
+    return Context().run(make)
 
 
 def in_replicated_method() -> bool:

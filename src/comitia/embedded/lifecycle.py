@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import decimal
+import logging
 import os
 from collections import deque
 from collections.abc import Callable
+from contextvars import Context
 from pathlib import Path
 from typing import Any, ClassVar, Literal, TypeVar, cast, get_origin, get_type_hints
 
 from comitia.embedded.call import CallTimeout
 from comitia.embedded.call_routing import OpenOptions, open_access
 from comitia.embedded.decorators import CommandMethod, replicated_methods
+from comitia.embedded.determinism import construct
 from comitia.embedded.machine import MAX_BYTES, VERSION, ObjectMachine
 from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.settings import Members, settings
@@ -19,6 +23,14 @@ from comitia.node.storage import datadir
 from comitia.node.storage.wal import identity_in
 
 T = TypeVar("T")
+
+_STANDARD_DECIMALS = decimal.Context(
+    prec=28, rounding=decimal.ROUND_HALF_EVEN, Emin=-999_999, Emax=999_999, capitals=1, clamp=0,
+    traps=[decimal.InvalidOperation, decimal.DivisionByZero, decimal.Overflow],
+)  # fmt: skip
+"""`decimal.DefaultContext`, before a program changes it."""
+
+log = logging.getLogger("comitia.embedded")
 
 
 def open(
@@ -57,9 +69,11 @@ def open(
     """
     if not callable(make):
         raise TypeError(f"open a class, not {make!r}: comitia.open(Stock, {str(data)!r})")
-    made = make()
+    of_constructor = Context()
+    made = of_constructor.run(make)
     kind = type(made)
     check_class(kind)
+    _warn_of_decimals(kind, decimal.getcontext(), of_constructor.run(decimal.getcontext))
     given = {"members": members, "node": node, "peer": peer, "advertise": advertise, "http": http}
     given |= {"tls": None if tls is None else os.fspath(tls), "unprotected": unprotected}
     given |= {"initial_cluster_state": initial_cluster_state, "feature_level": feature_level}
@@ -71,9 +85,27 @@ def open(
             "once: begin with less, and add the rest by commands"
         )
     version = machine.supported_level
-    options = OpenOptions(kind, version, lambda: ObjectMachine(make()), config, operated)
+    options = OpenOptions(kind, version, lambda: ObjectMachine(construct(make)), config, operated)
     access = open_access(options)
     return cast(T, ObjectProxy(access, kind, (reopen, (make, config.data, name, given))))
+
+
+def _warn_of_decimals(kind: type, *contexts: decimal.Context) -> None:
+    """Warn if the program has changed one of `contexts`, or their default."""
+    changed = [
+        name
+        for name in ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps")
+        if any(
+            getattr(each, name) != getattr(_STANDARD_DECIMALS, name)
+            for each in (*contexts, decimal.DefaultContext)
+        )
+    ]
+    if changed:
+        log.warning(
+            f"the program has changed the settings of decimal ({', '.join(changed)}).  The methods "
+            f"of {kind.__qualname__} see only decimal.DefaultContext, which must be equal in all "
+            "processes: choose the rounding in the method (docs/python/embedded.md#round-amounts)"
+        )
 
 
 def reopen(make: Callable[[], T], data: str, name: str, given: dict[str, Any]) -> T:

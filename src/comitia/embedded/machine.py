@@ -23,6 +23,7 @@ import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from hashlib import blake2b
 from inspect import signature
@@ -80,6 +81,9 @@ _REFERENCE = msgspec.msgpack.encode((REF, 0))[:-1]
 """Occurs in each reply that has the same value twice."""
 NO_UPGRADE = b"-"
 """The signature in a LEVEL command whose proposer's class has no `upgrade`."""
+
+Arguments = Callable[[], tuple[Sequence[Any], Mapping[str, Any]]]
+"""Returns the positional and the keyword arguments of a call."""
 
 
 class OutdatedCode(Error, ValueError):
@@ -193,7 +197,7 @@ class ObjectMachine:
 
         `is_released` says that an earlier release has written `data`.
         """
-        return self._reader(is_released).unpack(data)
+        return Context().run(self._reader(is_released).unpack, data)  # it may call `__upgrade__`
 
     def _reader(self, is_released: bool) -> Serializer:
         return self._released_reader if is_released else self.serializer
@@ -276,7 +280,7 @@ class ObjectMachine:
         method = self._functions[command[0]]
         assert isinstance(method, CommandMethod)
         try:
-            given = self.arguments(command)
+            given = Context().run(self.arguments, command)  # it may call constructors
         except UNREADABLE as error:
             raise OutdatedCode(
                 f"{method.function.__qualname__} was called with what the code of this member "
@@ -454,11 +458,11 @@ class ObjectMachine:
 
     def upgrade(self, instance: Any, level: int) -> str:
         """Upgrade `instance`, the object or its copy, to `level`; return why that fails, or ""."""
-        with ExecutionContext(self.time_ms, self._number, "", instance, level):
-            if run_upgrade not in self.chance_watch.calls_left:
-                return run_upgrade(instance, self.shape)
-            name = f"{self.kind.__qualname__}.upgrade"
-            return str(self.chance_watch.call(name, run_upgrade, (instance, self.shape), {}))
+        context = ExecutionContext(self.time_ms, self._number, "", instance, level)
+        if run_upgrade not in self.chance_watch.calls_left:
+            return context.run(run_upgrade, instance, self.shape)
+        name, args = f"{self.kind.__qualname__}.upgrade", (instance, self.shape)
+        return str(context.run(self.chance_watch.call, name, run_upgrade, args, {}))
 
     def give_up_upgrade(self, failure: str) -> None:
         """Stay at the present version, until the member starts again."""
@@ -487,33 +491,31 @@ class ObjectMachine:
         refusal = f"{name} is there once all members run version {method.bodies[-1][0]}"
         return f"{refusal}, but {self.upgrade_failure}" if self.upgrade_failure else refusal
 
-    def _call(
-        self,
-        method: ReplicatedMethod[..., Any],
-        given: Callable[[], tuple[Sequence[Any], Mapping[str, Any]]],
-        time_ms: int,
-    ) -> bytes:
+    def _call(self, method: ReplicatedMethod[..., Any], given: Arguments, time_ms: int) -> bytes:
+        context = ExecutionContext(time_ms, self._number, "", self.object, self.level or 1)
+        return context.run(self._reply_of, method, given)
+
+    def _reply_of(self, method: ReplicatedMethod[..., Any], given: Arguments) -> bytes:
         body = method.function if self.level >= method.since else method.body(max(1, self.level))
         if body is None:
             return NOT_EXECUTED + b"not all members run its version yet"
         began_s = time.monotonic()
-        with ExecutionContext(time_ms, self._number, "", self.object, self.level or 1):
-            try:
-                args, kwargs = given()
-                if body in self.chance_watch.calls_left:
-                    name = method.function.__qualname__
-                    result = self.chance_watch.call(name, body, (self.object, *args), kwargs)
-                else:
-                    result = body(self.object, *args, **kwargs)
-                return b"=" + self.serializer.pack(result)
-            except BaseException as error:  # noqa: BLE001 - it is the caller's answer
-                if issubclass(type(error), MemoryError) and isinstance(method, CommandMethod):
-                    self._on_out_of_memory(method)
-                return b"!" + self._pack_error(method, error)
-            finally:
-                took_s = time.monotonic() - began_s
-                if took_s > self.slowest[0]:
-                    self.slowest = took_s, method.function.__qualname__
+        try:
+            args, kwargs = given()
+            if body in self.chance_watch.calls_left:
+                name = method.function.__qualname__
+                result = self.chance_watch.call(name, body, (self.object, *args), kwargs)
+            else:
+                result = body(self.object, *args, **kwargs)
+            return b"=" + self.serializer.pack(result)
+        except BaseException as error:  # noqa: BLE001 - it is the caller's answer
+            if issubclass(type(error), MemoryError) and isinstance(method, CommandMethod):
+                self._on_out_of_memory(method)
+            return b"!" + self._pack_error(method, error)
+        finally:
+            took_s = time.monotonic() - began_s
+            if took_s > self.slowest[0]:
+                self.slowest = took_s, method.function.__qualname__
 
     def _on_out_of_memory(self, method: ReplicatedMethod[..., Any]) -> None:
         if not self.alone:

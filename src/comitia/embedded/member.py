@@ -18,6 +18,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future
+from contextvars import Context
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -138,7 +139,8 @@ class EmbeddedMember:
         """Queue `call` for the cluster member's thread; any thread may call this.
 
         A query wakes the member's thread at once.  A command (a write) wakes it only when the next
-        batch of commands is due to be proposed.
+        batch of commands is due to be proposed.  That thread also serves other callers, so it does
+        not inherit the context variables of this one.
         """
         if call.kind == "command":
             self._commands.append(call)
@@ -151,11 +153,11 @@ class EmbeddedMember:
         elif due and not self._waking:
             try:
                 self._waking = True
-                self._loop.call_soon_threadsafe(self._submit_queued)
+                self._loop.call_soon_threadsafe(self._submit_queued, context=Context())
             except RuntimeError:  # it has just been closed, and `_disconnect` has found the call
                 return
             except BaseException:  # from a signal handler; other callers rely on this wake-up
-                self._loop.call_soon_threadsafe(self._submit_queued)
+                self._loop.call_soon_threadsafe(self._submit_queued, context=Context())
                 raise
 
     @property

@@ -24,6 +24,7 @@ import msgspec
 
 from comitia.embedded.call import CallKind, OnReply, PendingCall
 from comitia.embedded.code_digest import ADVICE
+from comitia.embedded.determinism import construct
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.lifecycle import check_class
 from comitia.embedded.machine import NOT_EXECUTED, ObjectMachine
@@ -69,7 +70,7 @@ class InMemoryCluster:
 
         Raises TypeError if its class cannot be replicated.
         """
-        made = make()
+        made = construct(make)
         check_class(type(made))
         self._clock, self._members = clock, members
         self.users: WeakSet[object] = WeakSet()
@@ -79,8 +80,11 @@ class InMemoryCluster:
 
     def _begin(self, made: object, make: Callable[[], Any], start: list[bytes]) -> None:
         """Give all replicas the code of `make`, and the snapshot `start` if it is not empty."""
-        others = (ObjectMachine(make()) for _ in range(self._members - 1))
-        self._machines, self._restored = [ObjectMachine(made), *others], ObjectMachine(make())
+        others = (ObjectMachine(construct(make)) for _ in range(self._members - 1))
+        self._machines, self._restored = (
+            [ObjectMachine(made), *others],
+            ObjectMachine(construct(make)),
+        )
         for machine in (*self._machines, self._restored) if start else ():
             machine.restore(start)
         self.start, self._set_warning = start, ""
@@ -100,13 +104,13 @@ class InMemoryCluster:
 
         Raises DivergenceError, and then keeps the present code, if real members could not do that.
         """
-        made = make()
+        made = construct(make)
         check_class(type(made))
         with self._mutex:
             if (difference := replay_difference(self)) is not None:
                 raise DivergenceError(difference)
             try:
-                self._rehearse(ObjectMachine(make()))
+                self._rehearse(ObjectMachine(construct(make)))
             except UNREADABLE as error:  # also `OutdatedCode` and `DecodeError`
                 raise DivergenceError(f"the new code cannot take over: {error}") from error
             self._begin(made, make, list(self._machines[0].snapshot()))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import json
 import sys
 from collections.abc import Callable
@@ -57,8 +58,10 @@ class Code:
     def __init__(self, program: Program) -> None:
         """Raises TypeError if the class cannot be replicated."""
         program.activate()
-        self.program, self.digest, self.activate = program, program.digest, program.activate
-        self.kind: type = program.make if isinstance(program.make, type) else type(self.construct())
+        self.program, self.digest = program, program.digest
+        self.decimals = decimal.getcontext().copy
+        """Returns the settings of `decimal` for one call."""
+        self.kind: type = program.make if isinstance(program.make, type) else type(self._make())
         check_class(self.kind)
         version = getattr(self.kind, "version", 1)
         self.version = version if type(version) is int else 1
@@ -68,6 +71,16 @@ class Code:
         self.serializer = StateSerializer(self.kind, self.classes.all, self.classes.aliases)
         self.undeclared_serializer = UndeclaredStateSerializer(self.kind, self.classes.all)
         self.released_serializer = ReleasedStateSerializer(self.kind, self.classes.all)
+        # The settings belong to the agreed code, whether its modules choose them or `__init__`.
+        chosen = self.decimals()
+        ExecutionContext(0, 0).run(program.make, decimals=chosen)
+        chosen.clear_flags()
+        self.decimals = chosen.copy
+
+    def activate(self) -> None:
+        """Prepare the process for this code, also for what it runs to save and load an object."""
+        self.program.activate()
+        decimal.setcontext(self.decimals())
 
     def serializer_at(self, feature_level: int) -> StateSerializer:
         """Return the serializer whose snapshots all replicas at `feature_level` write alike."""
@@ -76,8 +89,10 @@ class Code:
     def construct(self) -> Any:
         """Return a new object."""
         self.activate()
-        with ExecutionContext(0, 0):
-            return self.program.make()
+        return self._make()
+
+    def _make(self) -> Any:
+        return ExecutionContext(0, 0).run(self.program.make, decimals=self.decimals())
 
     @cached_property
     def initial(self) -> bytes:
@@ -106,13 +121,14 @@ class Code:
                 f"back, deploy the earlier behaviour as version {version + 1}"
             )
         try:
-            with ExecutionContext(time_ms, number):  # for the defaults of new fields
-                instance = serializer.load(data)
+            context = ExecutionContext(time_ms, number)  # for the defaults of new fields
+            instance = context.run(serializer.load, data, decimals=self.decimals())
             if self.version > version and hasattr(instance, "upgrade"):
                 context = ExecutionContext(time_ms, number, "", instance, self.version)
-                with stack_budget(METHOD_FRAMES), context:
-                    if failure := run_upgrade(instance, version):
-                        raise UnfitCode(failure)
+                with stack_budget(METHOD_FRAMES):
+                    failure = context.run(run_upgrade, instance, version, decimals=self.decimals())
+                if failure:
+                    raise UnfitCode(failure)
             return serializer.save_checked(instance)
         except (DecodeError, SerializationError) as error:
             raise UnfitCode(str(error)) from error

@@ -356,8 +356,9 @@ class BftObjectMachine(OpaqueObjectMachine):
             return
         self.code.activate()
         try:
-            with stack_budget(METHOD_FRAMES), ExecutionContext(self.header.time_ms, 0):
-                repair(self.object)
+            with stack_budget(METHOD_FRAMES):
+                context = ExecutionContext(self.header.time_ms, 0)
+                context.run(repair, self.object, decimals=self.code.decimals())
         except Exception as error:
             raise UnfitCode(f"{self.kind.__name__}.__repair__ has raised {error!r}") from error
 
@@ -369,8 +370,9 @@ class BftObjectMachine(OpaqueObjectMachine):
         header.version, header.calls, header.failed_audit = version, {}, []
         # An exception stops the replicas, all at this place, until their code is corrected.
         if (upgrade := getattr(self.object, "upgrade", None)) is not None:
-            with stack_budget(METHOD_FRAMES), ExecutionContext(header.time_ms, header.number):
-                upgrade(old)
+            with stack_budget(METHOD_FRAMES):
+                context = ExecutionContext(header.time_ms, header.number)
+                context.run(upgrade, old, decimals=self.code.decimals())
 
     def _load(self, header: Header, data: bytes) -> None:
         """Continue with `header` and the object in `data`.  Raises DecodeError and OutdatedCode."""
@@ -464,10 +466,11 @@ class BftObjectMachine(OpaqueObjectMachine):
 
     def _call(self, instance: Any, command: Command, caller: str) -> bytes:
         header, method = self.header, self._methods[command[0]]
-        with ExecutionContext(header.time_ms, header.number, caller, instance, header.version):
-            return method.call(
-                instance, command[1], command[2], self._on_exhaustion, self.feature_level
-            )
+        context = ExecutionContext(header.time_ms, header.number, caller, instance, header.version)
+        return context.run(
+            method.call, instance, command[1], command[2], self._on_exhaustion, self.feature_level,
+            decimals=self.code.decimals(),
+        )  # fmt: skip
 
     def _on_exhaustion(self) -> None:
         """Other replicas may have more memory, or need a frame less for optimised bytecode."""

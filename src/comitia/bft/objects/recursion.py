@@ -13,7 +13,9 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-METHOD_FRAMES = 1000
+_ISOLATION_FRAMES = 1 if sys.version_info >= (3, 12) else 2
+"""What `ExecutionContext.run` uses.  Methods must have the same room under every release."""
+METHOD_FRAMES = 1000 + _ISOLATION_FRAMES
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from comitia import __version__, protocols
+from comitia.embedded.determinism import construct
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.object_service import ObjectService
 from comitia.embedded.opaque_object import OpaqueObjectMachine
@@ -211,7 +212,7 @@ class SurvivingData:
         if not self.embedded:
             _, new_server = server_factory(self.protocol, make_object=make, opaque_object=True)
             return new_server().application
-        self._object = OpaqueObjectMachine() if make is None else ObjectMachine(make())
+        self._object = OpaqueObjectMachine() if make is None else ObjectMachine(construct(make))
         self._object.code.begin_replay()
         return ObjectService(self._object)
 
