@@ -16,6 +16,7 @@ __version__ = "1.1.0.dev0"
 finder.install()
 
 if TYPE_CHECKING:
+    from comitia import bft as bft
     from comitia.coordination.connect_by_url import connect
     from comitia.coordination.errors import Lost, NotAcquired, Unreachable, Unsupported
     from comitia.embedded.decorators import command, query
@@ -70,7 +71,7 @@ __all__ = [
 ]
 
 
-def __getattr__(name: str) -> Any:
+def _import_name(name: str) -> Any:
     if name in _WHERE:
         return getattr(import_module(_WHERE[name]), name)
     if name == "bft":
@@ -86,3 +87,7 @@ def __getattr__(name: str) -> Any:
 def __dir__() -> list[str]:
     """List the public names, including those that are not imported yet."""
     return [*__all__, "__version__"]
+
+
+if not TYPE_CHECKING:  # type checkers would accept any name
+    __getattr__ = _import_name

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from asyncio import run_coroutine_threadsafe
+from types import ModuleType
 
 import pytest
 from programs import release
@@ -165,3 +166,24 @@ def test_a_reply_that_shared_a_constant_before_the_snapshot_counts_as_the_same(
         monkeypatch.setenv("TAX", tax)
         comitia.close(comitia.open(kind, tmp_path / "killed"))
         assert len(errors(caplog)) == (tax == "21")
+
+
+TRACER = """
+import functools, time
+
+def trace(function):
+    @functools.wraps(function)
+    def traced(*args):
+        time.time_ns()
+        return function(*args)
+    return traced
+"""
+
+
+def test_a_tracer_may_read_the_clock_and_the_command_that_it_wraps_may_not(caplog, monkeypatch):
+    monkeypatch.setitem(sys.modules, "sentry_sdk", tracer := ModuleType("sentry_sdk"))
+    exec(compile(TRACER, pytest.__file__, "exec"), vars(tracer))  # the file of a library
+    traced = "    def add", "    @__import__('sentry_sdk').trace\n    def add"
+    run(jobs("time.time()", "list", traced))
+    (message,) = errors(caplog)
+    assert message.startswith("Jobs.add calls time.time (release")

@@ -52,10 +52,14 @@ _MODULES = {
 }
 
 
-def __getattr__(name: str) -> Any:
+def _import_name(name: str) -> Any:
     """Import submodules lazily, so that a child process loads only the code that it needs."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if name == "search":
         import_module(f"{__name__}.engines").import_extra("numpy", "search")
     return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+
+
+if not TYPE_CHECKING:  # type checkers would accept any name
+    __getattr__ = _import_name

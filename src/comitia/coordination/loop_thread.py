@@ -18,12 +18,13 @@ from typing import Any, TypeVar
 
 from comitia.coordination.lease_timer import cancel_and_wait
 from comitia.node.transport.dialer import Dialer
+from comitia.system.event_loop import RealTimeLoop
 from comitia.system.seams import Simulator
 
 R = TypeVar("R")
 
 
-class DialerLoop(asyncio.SelectorEventLoop):
+class DialerLoop(RealTimeLoop):
     """An event loop whose outgoing connections try all IP addresses of a host name.
 
     Third-party client libraries run in this loop.  In an ordinary loop they would keep connecting

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,6 +12,7 @@ from typing import Any, Literal, cast
 
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
+from comitia.system import time
 
 CallKind = Literal["command", "query", "local"]
 OnReply = Callable[["PendingCall"], None]
@@ -20,6 +20,8 @@ OnReply = Callable[["PendingCall"], None]
 
 GRACE_S = 1.0
 """How long a caller waits beyond its deadline, so that the member can report the outcome."""
+MAX_WAIT_S = 1e9
+"""Replaces a longer timeout, such as `math.inf`, which mutexes and sockets do not accept."""
 
 
 class CallTimeout(TimeoutError):
@@ -58,7 +60,7 @@ class PendingCall:
         self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
     ) -> None:
         self.kind, self.command = kind, command
-        self.deadline_s = time.monotonic() + within_s
+        self.deadline_s = time.monotonic() + (MAX_WAIT_S if within_s > MAX_WAIT_S else within_s)
         """The caller's deadline, in `time.monotonic` seconds."""
         self.submitted = False
         """Whether the call may have reached the cluster; a command must not be retried then."""

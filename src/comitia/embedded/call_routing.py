@@ -11,7 +11,6 @@ import atexit
 import contextlib
 import os
 import threading
-import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -26,6 +25,7 @@ from comitia.embedded.takeover import StartLock, Takeover
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.storage.durable_state import DirectoryLocked
+from comitia.system import time
 from comitia.system.logging import Logger
 
 POLL_S = 0.02

@@ -32,11 +32,10 @@ MAX_VALUES, NEWEST_ITEMS = 200, 3
 """The search for new records visits this many values, and this many at the end of a container."""
 _WRAPPERS = ("uuid", "random", "secrets")
 """The modules whose functions the message names, instead of the source that they use."""
-_HARMLESS = (
-    "logging", "structlog", "loguru", "importlib",
-    "sentry_sdk", "opentelemetry", "prometheus_client",
-)  # fmt: skip
-"""The packages whose use of the clock does not reach the object."""
+_HARMLESS = ("logging", "structlog", "importlib")
+"""The packages whose use of the clock does not reach the object, nor that of what they call."""
+_TRACERS = ("loguru", "sentry_sdk", "opentelemetry", "prometheus_client")
+"""Their own use is harmless too, but their decorators call the program's functions."""
 _SUBSTITUTES = {"uuid": "comitia.uuid()", "time": "comitia.now()"}
 _SUBSTITUTES["datetime"] = "datetime.fromtimestamp(comitia.now(), UTC)"
 
@@ -59,7 +58,7 @@ class ChanceWatch:
             self.calls_left[body] = calls_left
         found: dict[str, str] = {}
         events, began_s, profiler = MAX_EVENTS, time.time(), sys.getprofile()
-        start = sys._getframe()
+        start, home = sys._getframe(), type(args[0]).__module__.partition(".")[0]
 
         def on_event(frame: FrameType, event: str, function: Any) -> None:
             nonlocal events
@@ -68,7 +67,7 @@ class ChanceWatch:
             if event == "c_call" and (source := _source(function)):
                 frames = takewhile(lambda each: each[0] is not start, walk_stack(frame))
                 with suppress(RecursionError):  # it would be raised in the command
-                    found.update(_use(source, [each for each, _ in frames]))
+                    found.update(_use(source, [each for each, _ in frames], home))
 
         try:
             if profiler is None:  # otherwise the program is measuring itself
@@ -107,17 +106,23 @@ def _source(function: Any) -> str:
     return "os.urandom" if function is os.urandom or name == "generate_time_safe" else ""
 
 
-def _use(source: str, frames: list[FrameType]) -> dict[str, str]:
-    """Return what the program has called and where, given the stack from the innermost frame."""
+def _use(source: str, frames: list[FrameType], home: str) -> dict[str, str]:
+    """Return what the program has called and where, given the stack from the innermost frame.
+
+    `home` is the program's package, which may be installed like a library.
+    """
     packages = [str(each.f_globals.get("__name__")).partition(".")[0] for each in frames]
     if not frames or any(each in _HARMLESS for each in packages):
         return {}
     for frame, package in zip(frames, packages, strict=True):
+        file = frame.f_code.co_filename
+        if not file.startswith("<") and (package == home or not is_library_file(file)):
+            break
+        if package in _TRACERS:
+            return {}
         if package in _WRAPPERS:
             source = f"{package}.{frame.f_code.co_name}"
-    written = (each for each in frames if not each.f_code.co_filename.startswith("<"))
-    own = next((at for at in written if not is_library_file(at.f_code.co_filename)), frames[-1])
-    return {source: f"({PurePath(own.f_code.co_filename).name}:{own.f_lineno})"}
+    return {source: f"({PurePath(file).name}:{frame.f_lineno})"}
 
 
 def _stamped_fields(roots: list[Any], began_s: float) -> Iterator[tuple[str, str]]:

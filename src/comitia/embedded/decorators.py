@@ -8,6 +8,7 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Callable, Mapping
+from functools import update_wrapper
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from comitia.embedded.determinism import version_in_force
@@ -103,8 +104,14 @@ class ReplicatedMethod(Generic[P, R_co]):
         self.function, self.since = function, since
         self.defined_s = time.time()
         self.bodies = sorted(bodies.items(), reverse=True)
-        self.__doc__, self.__name__ = function.__doc__, function.__name__
-        self.__wrapped__ = function
+        update_wrapper(self, function, updated=())
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> R_co:
+        """Call the method through its class, as in `Base.put(self, job)`."""
+        # The instance has no parameter of its own, since an autospec would demand it in each call.
+        if not args:
+            raise TypeError(f"{self.function.__qualname__}() needs an instance")
+        return self._bound_to(args[0])(*args[1:], **kwargs)
 
     def body(self, version: int) -> Callable[..., Any] | None:
         """Return the function that implements the method in `version`; None if it did not exist."""

@@ -15,6 +15,7 @@ from comitia.embedded.call import CallTimeout
 from comitia.embedded.call_routing import OpenOptions, open_access
 from comitia.embedded.decorators import CommandMethod, replicated_methods
 from comitia.embedded.determinism import construct
+from comitia.embedded.ineffective_marks import ineffective_marks
 from comitia.embedded.machine import MAX_BYTES, VERSION, ObjectMachine
 from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.settings import Members, settings
@@ -150,8 +151,10 @@ def version_of(handle: object) -> int:
 
 
 def check_class(kind: type) -> None:
-    """Raise TypeError if objects of `kind` cannot be replicated."""
+    """Raise TypeError if objects of `kind` cannot be replicated; log the marks without effect."""
     name = kind.__qualname__
+    for message in ineffective_marks(kind):
+        log.error(message)
     if not any(isinstance(mark, CommandMethod) for mark in replicated_methods(kind).values()):
         raise TypeError(f"{name} has no command: mark the methods that change it @comitia.command")
     newest = max(mark.since for mark in replicated_methods(kind).values())

@@ -51,6 +51,7 @@ from comitia.protocols.raft import PROTOCOL
 from comitia.service import outcome
 from comitia.service.batching.group_commit import CallerRounds
 from comitia.service.member import ClusterMember, MemberKind
+from comitia.system.event_loop import RealTimeLoop
 from comitia.system.logging import Logger
 
 SEGMENT_BYTES = 1 << 20
@@ -115,6 +116,7 @@ class EmbeddedMember:
         machine.on_change = self._waiters.on_change
         self._in_flight: dict[PendingCall, None] = {}  # an ordered set
         self._next_deadline_s = math.inf  # the earliest of their deadlines
+        self._expiry: asyncio.TimerHandle | None = None
         self._ipc_server: asyncio.Server | None = None
         self._connections: set[server.IPCConnection] = set()
         self._waking = False
@@ -219,7 +221,7 @@ class EmbeddedMember:
             loop.default_exception_handler(context)
 
     def _new_loop(self) -> asyncio.AbstractEventLoop:
-        loop = asyncio.SelectorEventLoop(self._selector)
+        loop = RealTimeLoop(self._selector)
         loop.set_exception_handler(self._on_error)
         return loop
 
@@ -479,8 +481,7 @@ class EmbeddedMember:
                 continue
             self._in_flight[call] = None
             if call.deadline_s < self._next_deadline_s:
-                self._next_deadline_s = call.deadline_s
-                self._loop.call_at(call.deadline_s, self._expire_calls)
+                self._expire_at(call.deadline_s)
             command = call.command
             method = command[0].startswith(b".")
             if method and (why := machine.refusal(command[0], level)) is not None:
@@ -493,7 +494,9 @@ class EmbeddedMember:
             elif call.kind == "local" and is_change_query(command):
                 self._waiters.hold(call)
             elif call.kind == "local":
-                self._complete(call, caller_outcome(machine.read([command])))
+                assert self._host is not None
+                replies = machine.read([command], now_ms or self._host.now_ms())
+                self._complete(call, caller_outcome(replies))
             elif not self._serving or self._leaving is not None:
                 waiting.append(call)
             elif call.kind == "query":
@@ -539,15 +542,19 @@ class EmbeddedMember:
 
     def _expire_calls(self) -> None:
         """Fail the calls whose deadlines have passed, and set a timer for the next deadline."""
-        now_s = self._loop.time()
-        if now_s < self._next_deadline_s:
-            return  # an earlier timer was here and has set another one
+        now_s = max(self._loop.time(), self._next_deadline_s)  # a timer may be a tick early
         for call in [call for call in self._in_flight if call.deadline_s <= now_s]:
             error = NotExecuted if self._withdraw(call) else OutcomeUnknown
             self._complete(call, error(self._timeout_reason()))
-        self._next_deadline_s = min((call.deadline_s for call in self._in_flight), default=math.inf)
-        if self._in_flight:
-            self._loop.call_at(self._next_deadline_s, self._expire_calls)
+        self._expire_at(min((call.deadline_s for call in self._in_flight), default=math.inf))
+
+    def _expire_at(self, deadline_s: float) -> None:
+        """Move the only timer for deadlines; those of long timeouts would otherwise pile up."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._next_deadline_s = deadline_s
+        if deadline_s < math.inf:
+            self._expiry = self._loop.call_at(deadline_s, self._expire_calls)
 
     def _timeout_reason(self) -> str:
         """Return the most likely reason why calls time out, for the error message."""

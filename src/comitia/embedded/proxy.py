@@ -28,6 +28,19 @@ from comitia.machines.state_machine import Command
 ReopenCall = tuple[Callable[..., Any], tuple[Any, ...]]
 """A function and its arguments, which reopen the same object in another process."""
 
+FORWARDED = (
+    "__bool__", "__call__", "__contains__", "__delitem__", "__float__", "__getitem__", "__int__",
+    "__len__", "__next__", "__setitem__", "__str__",
+)  # fmt: skip
+"""The special methods that work on a proxy if they are marked."""
+_FALLBACKS = {
+    "__bool__": "__len__",
+    "__contains__": "__getitem__",
+    "__iter__": "__getitem__",
+    "__reversed__": "__getitem__",
+}
+"""What Python calls in place of a missing special method."""
+
 
 class ObjectAccess(Protocol):
     """The way of calls to the object: a `MemberAccess`, or the connection to a PBFT cluster."""
@@ -210,6 +223,8 @@ class ObjectProxy:
         access.users.add(self)
         for name, method in replicated_methods(kind).items():
             own[name] = MethodProxy(access, serializer, name, method, reopen)
+        if special := _special_methods(kind, own):  # Python looks for them only in the class
+            object.__setattr__(self, "__class__", type("ObjectProxy", (ObjectProxy,), special))
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _require_reopen(self.__dict__["_comitia"][2])
@@ -246,6 +261,20 @@ class ObjectProxy:
 
     async def __aexit__(self, *error: object) -> None:
         await asyncio.to_thread(access_to(self).close, self)
+
+
+def _special_methods(kind: type, marked: dict[str, Any]) -> dict[str, object]:
+    """Return a proxy's special methods, given the `MethodProxy` of each `marked` method."""
+
+    def refuse(name: str, *args: object) -> NoReturn:
+        raise TypeError(f"{kind.__qualname__}.{name} is not replicated: use a @comitia.query")
+
+    refused = {
+        name: staticmethod(partial(refuse, name))
+        for name, fallback in _FALLBACKS.items()
+        if hasattr(kind, name) and fallback in marked  # the fallback may give another result
+    }
+    return {**refused, **{name: marked[name] for name in FORWARDED if name in marked}}
 
 
 def access_to(handle: object) -> ObjectAccess:

@@ -29,6 +29,8 @@ from comitia.service.replicated import ReplicatedService
 
 RETRY_S = 0.1
 """The pause before the others are asked again, if too few have answered."""
+MAX_KNOWN = 10_000
+"""Bounds the cache, to which a method with `**kwargs` may add an entry with every call."""
 NO_PIECES = "its release of Comitia cannot read long chains, or cycles through sets"
 """Replaces the refusal of an earlier release, which is only the tag that it does not know."""
 
@@ -132,6 +134,8 @@ class SchemaCheck:
         # An older version does not name itself.  It only runs with majorities, where any id does.
         answered.update(sorted(self._others - answered)[: answers.count(b"")])
         if could_serve(self._host.view, answered):
+            if len(self._known) > MAX_KNOWN:
+                self._known.clear()
             self._known |= names
             self.lacking.update(*(unknown - own for _, _, unknown in replies))
             pause_s = 0

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import ContextDecorator
 from contextvars import ContextVar
+
+from comitia.system import time
 
 TIMEOUT_S = 10.0
 """How long a call waits by default: longer than most elections take."""
@@ -33,8 +34,8 @@ class _Deadline(ContextDecorator):
 def within(seconds: float) -> _Deadline:
     """Give all calls of replicated objects in this block one deadline, `seconds` from now.
 
-    Without it, each call waits for up to 10 s.  A call that times out raises NotExecuted or
-    OutcomeUnknown.
+    Without it, each call waits for up to 10 s; `math.inf` sets no limit.  A call that times out
+    raises NotExecuted or OutcomeUnknown.
     """
     return _Deadline(seconds)
 

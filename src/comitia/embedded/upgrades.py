@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from comitia.embedded.error_replies import origin, text_of
 from comitia.embedded.serialization import UNREADABLE, Serializer
+from comitia.embedded.serialization.reduction import GENERIC_ALIAS
 from comitia.errors import Error
 from comitia.system.logging import Logger
 
@@ -74,7 +75,8 @@ def attribute_names(instance: object) -> tuple[str, ...]:
     """Return the names of the attributes that `instance` itself has, in slots or otherwise."""
     slots = inspect.getmembers_static(type(instance), inspect.ismemberdescriptor)
     filled = (name for name, _ in slots if hasattr(instance, name))
-    return *getattr(instance, "__dict__", ()), *filled
+    names = *getattr(instance, "__dict__", ()), *filled
+    return tuple(name for name in names if name != GENERIC_ALIAS)
 
 
 def missing_attributes(instance: object, declared: tuple[str, ...]) -> list[str]:

@@ -6,17 +6,26 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from comitia.system import time
+
 T = TypeVar("T")
+
+
+class RealTimeLoop(asyncio.SelectorEventLoop):
+    """A loop whose timers keep running while the program's tests freeze `time.monotonic`."""
+
+    def time(self) -> float:
+        return time.monotonic()
 
 
 def run(main: Coroutine[Any, Any, T]) -> T:
     """Run `main` to its end and return its result."""
-    loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None
+    loop_factory: Callable[[], asyncio.AbstractEventLoop]
     try:
         import uvloop
 
         loop_factory = uvloop.new_event_loop
     except ImportError:
-        loop_factory = None
+        loop_factory = RealTimeLoop
     with asyncio.Runner(loop_factory=loop_factory) as runner:
         return runner.run(main)

@@ -9,9 +9,15 @@ bound to the real clock.
 from __future__ import annotations
 
 import select
-import time as _real
 from collections.abc import Callable
 from functools import partial
+from importlib.machinery import BuiltinImporter, ModuleSpec
+from importlib.util import module_from_spec
+
+# A second instance of the module.  A program's tests may replace the functions of the first one
+# wherever they occur, as freezegun does, and timeouts and leases must keep running meanwhile.
+_real = module_from_spec(ModuleSpec("time", BuiltinImporter()))
+BuiltinImporter.exec_module(_real)
 
 monotonic: Callable[[], float] = _real.monotonic
 monotonic_ns: Callable[[], int] = _real.monotonic_ns

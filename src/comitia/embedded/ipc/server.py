@@ -16,7 +16,6 @@ import asyncio
 import os
 import socket
 import struct
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -30,6 +29,7 @@ from comitia.embedded.call import CallKind, PendingCall
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.machines.reply import Reply, pack_replies
 from comitia.node.storage import datadir
+from comitia.system import time
 
 GOODBYE = -1
 LENGTH = struct.Struct("<I")

@@ -20,7 +20,7 @@ from comitia.embedded.serialization.value_types import STANDARD_MODULES
 Reduction = tuple[int, str, Any, Any, Any, Any]
 """How to build an instance, the name of its class, its arguments, state, items and pairs."""
 _WAYS_TO_COPY = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")
-_ALIAS = "__orig_class__"
+GENERIC_ALIAS = "__orig_class__"
 """The attribute in which `typing` notes that `Box[int]` has made an instance.  It is not stored."""
 
 
@@ -58,8 +58,8 @@ def reduce(value: Any, classes: Classes) -> Reduction:
         function, arguments = kind, arguments[:1]
     if not isinstance(function, type) or (way != NEW and not classes.may_call(function)):
         raise SerializationError(f"{_unserializable(kind)}, unless VALUE_TYPES declares it")
-    if isinstance(state, dict) and _ALIAS in state and classes.declares_fields:
-        state = {name: each for name, each in state.items() if name != _ALIAS}
+    if isinstance(state, dict) and GENERIC_ALIAS in state and classes.declares_fields:
+        state = {name: each for name, each in state.items() if name != GENERIC_ALIAS}
     return way, classes.name(function), arguments, state, items, pairs
 
 
@@ -188,8 +188,8 @@ def written_attributes(value: Any, classes: Classes, by_value: bool) -> dict[str
         own |= value.__dict__
     else:
         own = value.__dict__
-    if _ALIAS in own and classes.declares_fields:
-        return {name: each for name, each in own.items() if name != _ALIAS}
+    if GENERIC_ALIAS in own and classes.declares_fields:
+        return {name: each for name, each in own.items() if name != GENERIC_ALIAS}
     return own
 
 
