@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import pytest
 
+import comitia
 from comitia.coordination.session import LockSession
 
 Connect = Callable[..., LockSession]
@@ -79,6 +80,73 @@ threading.Thread(target=work).start()
             acquired_ns = time.monotonic_ns()
         reader.join()
     assert int(written[0].split()[-1]) < acquired_ns
+
+
+SLOW_EXIT = """
+import atexit
+signal.signal(signal.SIGINT, signal.default_int_handler)
+@atexit.register
+def wait_for_the_test():
+    done = threading.Event()
+    signal.signal(signal.SIGUSR1, lambda *_: done.set())
+    print('exiting', flush=True)
+    while not done.is_set():
+        time.sleep(0.01)
+"""
+DAEMONS = {
+    "holds": f"def work():\n    {HOLD}\nthreading.Thread(target=work, daemon=True).start(); rest()",
+    "works for the holder": """
+session.lead('x').acquire()
+threading.Thread(target=lambda: print('held', flush=True) or rest(), daemon=True).start(); rest()
+""",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("daemon", DAEMONS)
+def test_after_ctrl_c_a_lock_lasts_as_long_as_a_daemon_thread(
+    member: str, connect: Connect, daemon: str
+) -> None:
+    session = connect(member)
+    with start(member, DAEMONS[daemon], SLOW_EXIT) as process:
+        process.send_signal(signal.SIGINT)
+        assert process.stdout.readline() == "exiting\n"
+        try:
+            with pytest.raises(comitia.NotAcquired):
+                session.lead("x").acquire(wait=1)
+        finally:
+            process.send_signal(signal.SIGUSR1)
+    session.lead("x").acquire(wait=60)  # long before it expires
+
+
+GREENLETS = """
+import asyncio, gevent, gevent.event
+
+def nested():
+    with session.lock('y'):
+        assert asyncio._get_running_loop() is None  # or Django refuses all queries
+        try:
+            with session.lock('y'):
+                pass
+        except RuntimeError as error:
+            return str(error)
+
+assert all('reentrant' in each.get() for each in [gevent.spawn(nested) for _ in range(3)])
+lost = gevent.event.Event()
+with session._reconnect() as second:
+    second.lock('y', on_lost=lost.set).acquire()
+assert lost.wait(60)
+"""
+
+
+@pytest.mark.slow
+def test_greenlets_share_locks_and_a_signal_frees_them(member: str, connect: Connect) -> None:
+    pytest.importorskip("gevent")
+    patch = "from gevent import monkey; monkey.patch_all()"
+    with start(member, GREENLETS + DAEMONS["holds"], patch) as process:
+        process.terminate()
+        assert process.wait(60) == -signal.SIGTERM
+    connect(member).lead("x").acquire(wait=5)
 
 
 @pytest.mark.slow

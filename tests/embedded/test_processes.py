@@ -571,8 +571,13 @@ def asked(port):
 @pytest.mark.parametrize(
     "words",
     [
-        ("gunicorn", "-w", "4", "web_stock:application", "-b"),
-        ("gunicorn", "-w", "4", "--preload", "web_stock:application", "-b"),
+        pytest.param(
+            ("gunicorn", "-w", "4", "web_stock:application", "-b"), marks=pytest.mark.campaign
+        ),
+        pytest.param(
+            ("gunicorn", "-w", "4", "--preload", "web_stock:application", "-b"),
+            marks=pytest.mark.campaign,
+        ),
         ("uvicorn", "--workers", "4", "web_stock:asgi", "--port"),
     ],
     ids=["gunicorn", "preloaded", "uvicorn"],
@@ -598,7 +603,7 @@ def test_workers_of_a_web_server_share_it_and_survive_each_other(tmp_path, words
         assert stock.of("chair") >= count
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_one_worker_of_a_web_server_schedules_and_another_when_it_ends(tmp_path):
     pytest.importorskip("gunicorn")
     port = free_ports(1)[0]
@@ -618,7 +623,7 @@ def test_one_worker_of_a_web_server_schedules_and_another_when_it_ends(tmp_path)
         assert asked(port)[:2] == (2, later)
 
 
-@pytest.mark.slow
+@pytest.mark.campaign
 def test_three_web_servers_are_three_members_and_survive_every_end(tmp_path):
     """Four workers each: any process is killed, then all at once; nothing acknowledged is lost."""
     pytest.importorskip("gunicorn")

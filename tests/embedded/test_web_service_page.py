@@ -11,10 +11,12 @@ import signal
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import httpx
 import pytest
+from served_member import Stage
 from shop_refactorings import REFACTORINGS
 from timeouts import wait
 
@@ -23,7 +25,9 @@ from comitia.ops.local_cluster import Ports
 pytest.importorskip("fastapi")
 
 PAGE = (Path(__file__).parents[2] / "docs/python/web-service.md").read_text()
-FIRST_SHOP, MAIN, SECOND_SHOP, REVERTED_SHOP = re.findall(r"```python\n(.*?)```", PAGE, re.S)
+FIRST_SHOP, MAIN, DEPENDENCY, WSGI, SECOND_SHOP, REVERTED_SHOP = re.findall(
+    r"```python\n(.*?)```", PAGE, re.S
+)
 CERTIFY, SETTINGS, START, EXISTING = re.findall(r"```sh\n(.*?)```", PAGE, re.S)
 FIRST_USE, SECOND_USE, BACKUP, REPLACE, RESCUE, RESTORE = re.findall(
     r"```console\n(.*?)```", PAGE, re.S
@@ -74,8 +78,8 @@ class Machine:
             output = self.run(command) or ""
             assert any(line.startswith(shown) for line in output.splitlines()), command
 
-    def start(self):
-        command = START.replace("--workers 2", f"--workers {self.workers}")
+    def start(self, command=START):
+        command = command.replace("--workers 2", f"--workers {self.workers}")
         with (self.directory / "log").open("a") as log:
             self._server = self._shell(
                 command, stdout=subprocess.DEVNULL, stderr=log, start_new_session=True
@@ -174,6 +178,48 @@ def test_on_one_machine_an_invoice_outlasts_a_kill_and_a_deploy(machines):
     assert machine.ask("/invoices/third?net=100", "PUT") == 119
     machine.stop()
     assert "changed" not in machine.log and "Traceback" not in machine.log
+
+
+SHOP_IN_A_FILE = """
+import pathlib, time, types
+file = pathlib.Path("invoices")
+file.touch()
+def invoice(number, net):
+    time.sleep(0.01)  # other greenlets run
+    file.write_text("." * int(number))
+shop = types.SimpleNamespace(all=file.read_text, invoice=invoice)
+"""
+SERVERS = {
+    "uvicorn": START,
+    "threads": "gunicorn --threads 8 --workers 2 -t 300 -b 127.0.0.1:8000 wsgi:application",
+    "gevent": "gunicorn -k gevent --workers 2 -t 300 -b 127.0.0.1:8000 wsgi:application",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("server", SERVERS)
+def test_overlapping_requests_with_a_lock_get_consecutive_numbers(
+    server, workers, machines, request
+):
+    pytest.importorskip(SERVERS[server].split()[0])
+    machine, wsgi = machines[0], WSGI
+    machine.settings, machine.workers = "export HOME=$PWD\n", workers
+    if server == "gevent":
+        pytest.importorskip("gevent")
+        (cluster := Stage()).open()
+        request.addfinalizer(cluster.close)
+        wsgi = wsgi.replace('shop = comitia.open(Shop, "data")', SHOP_IN_A_FILE)
+        wsgi = wsgi.replace("connect(shop)", f"connect('comitia://127.0.0.1:{cluster.port}')")
+    (machine.directory / "main.py").write_text(MAIN + DEPENDENCY)
+    (machine.directory / "wsgi.py").write_text(wsgi)
+    machine.start(SERVERS[server])
+    assert wait(lambda: machine.ask("/invoices?net=100", "POST"), server, PATIENCE_S) == 1
+    machine._client.headers["Connection"] = "close"  # the server may be closing an idle one
+    with ThreadPoolExecutor(12) as clients:
+        numbers = set(clients.map(machine.ask, ["/invoices?net=100"] * 60, ["POST"] * 60))
+    machine.stop()
+    assert numbers == set(range(2, 62)) and "Traceback" not in machine.log, machine.log
 
 
 @pytest.mark.campaign

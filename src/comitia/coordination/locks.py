@@ -15,10 +15,11 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from types import TracebackType
+from types import FrameType, TracebackType
 from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
 from comitia.coordination.backends.interface import Claim, PlaceKind
+from comitia.coordination.callers import Caller
 from comitia.coordination.errors import (
     CoordinationError,
     LoginRefused,
@@ -28,6 +29,7 @@ from comitia.coordination.errors import (
     Unreachable,
 )
 from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, with_timeout
+from comitia.coordination.loop_thread import LoopThread
 from comitia.coordination.session_runtime import SessionRuntime
 from comitia.coordination.shutdown import install_signal_handlers
 from comitia.coordination.sync_async import DualMethod, forbid_in_event_loop
@@ -94,7 +96,8 @@ class HeldLock:
         The lock will be held by the asyncio `task`, or by the current thread if `task` is None.
         """
         self._lock, self._claim = lock, claim
-        self._holder = threading.get_ident(), task
+        self._caller = Caller(task)
+        self._loop_thread: LoopThread | None = None
         self._process = os.getpid()
         self._lease: Lease | None = None
         self._active = self._cancelled = False
@@ -136,6 +139,7 @@ class HeldLock:
     release = DualMethod(_release, _release_aio)
 
     def __enter__(self) -> HeldLock:
+        self._caller.enter_block(sys._getframe().f_back)
         return self
 
     def __exit__(
@@ -185,21 +189,14 @@ class HeldLock:
             self._cancelled = True
             task.cancel()
 
-    def _is_blocked_by(self, thread: int, task: object) -> bool:
-        """Return whether a caller holds this lock itself, so that waiting for it would deadlock.
-
-        The caller is the asyncio `task` in `thread`, or `thread` itself if `task` is None.
-        """
-        mine, own = self._holder
-        return mine == thread and not self.forked and (task is None or own in (None, task))
-
 
 class DistributedLock:
     """A lock, leadership, semaphore slot or group membership that a program can acquire.
 
     Use it in `with` or `async with`, which yield a `HeldLock`, or call `acquire` and `release`.
     Threads and tasks may share one object; each acquires the lock separately.  It is not reentrant:
-    a holder that would wait for itself gets a RuntimeError.
+    a nested `with` raises RuntimeError.  So does a second `acquire` in a task or the main thread;
+    other threads wait, since they may serve several callers.
     """
 
     def __init__(
@@ -215,7 +212,7 @@ class DistributedLock:
 
     def __enter__(self) -> HeldLock:
         forbid_in_event_loop("`async with`")
-        return self._enter(self._options.wait_s)
+        return self._enter(self._options.wait_s, sys._getframe().f_back)
 
     def __exit__(
         self,
@@ -225,10 +222,10 @@ class DistributedLock:
     ) -> None:
         held = None
         try:
-            held = self._find_held(None)
+            held = self._find_held(None, sys._getframe().f_back)
             self._leave(held, error)
         except BaseException:
-            self._abandon(held or self._find_held(None))
+            self._abandon(held or self._find_held(None, sys._getframe().f_back))
             raise
 
     async def __aenter__(self) -> HeldLock:
@@ -291,19 +288,21 @@ class DistributedLock:
 
     # -- threads --
 
-    def _enter(self, wait_s: float | None) -> HeldLock:
+    def _enter(self, wait_s: float | None, block: FrameType | None = None) -> HeldLock:
+        """Acquire the lock; `block` is the frame with the `with` statement, if there is one."""
         retries = _Retries(self)
         while self._campaigns(wait_s):
             try:
-                return self._enter_once(wait_s)
+                return self._enter_once(wait_s, block)
             except (Lost, Unreachable) as error:
                 retries.raise_unless_retryable(error)
             time.sleep(RETRY_S)
-        return self._enter_once(wait_s)
+        return self._enter_once(wait_s, block)
 
-    def _enter_once(self, wait_s: float | None) -> HeldLock:
+    def _enter_once(self, wait_s: float | None, block: FrameType | None) -> HeldLock:
         held = self._begin(None)
         try:  # a signal handler may raise at any point of this block
+            held._caller.enter_block(block)
             self._runtime.wait(self._hold(held._claim, wait_s))
             return self._entered(held, lambda: self._handle_loss(held))
         except BaseException:
@@ -379,7 +378,8 @@ class DistributedLock:
         held = HeldLock(self, self._claim(), task)
         place, size = held._claim.place, held._claim.size
         all_held = [each for each in list(self._runtime.held) if each._claim.place == place]
-        if size and sum(each._is_blocked_by(*held._holder) for each in all_held) >= size:
+        callers = (each._caller for each in all_held if not each.forked)
+        if size and sum(each.is_stopped_by(held._caller) for each in callers) >= size:
             raise RuntimeError(
                 f"{held._claim} is not reentrant: this caller holds it already, and "
                 "would wait for itself"
@@ -394,9 +394,10 @@ class DistributedLock:
         `callback` will run if the lock is lost.
         """
         held._granted(held._claim)
-        self._runtime.held[held] = held._holder[0]
+        self._runtime.held[held] = held._caller.thread
         urgent = cancels or self._options.on_lost is not None
-        self._runtime.loop_thread.loop.call_soon_threadsafe(self._on_loss, held, callback, urgent)
+        held._loop_thread = self._runtime.loop_thread  # raises if an exit has overlooked `held`
+        held._loop_thread.loop.call_soon_threadsafe(self._on_loss, held, callback, urgent)
         return held
 
     def _on_loss(
@@ -405,12 +406,12 @@ class DistributedLock:
         assert held._lease is not None
         held._lease.on_end(held._claim, lambda: _notify(callback), urgent)
 
-    def _find_held(self, task: object) -> HeldLock:
+    def _find_held(self, task: object, block: FrameType | None = None) -> HeldLock:
         """Return the `HeldLock` that `release` should release; raise RuntimeError if none exists.
 
-        Only locks acquired through this object count.  The result is the one most recently acquired
-        by `task`, or by the current thread if `task` is None.  If that caller holds none, it is the
-        most recent one of any thread or task.
+        Only locks acquired through this object count.  The result is the one that the frame `block`
+        has entered, in whichever thread.  Failing that, it is the latest one of `task`, or of the
+        current thread if `task` is None; and failing that, the latest one of any caller.
         """
         here: list[HeldLock] = [each for each in list(self._runtime.held) if each._lock is self]
         if not here:
@@ -418,8 +419,12 @@ class DistributedLock:
                 f"{self._claim()} is not held by this object: keep what "
                 f"session.{self._options.kind}(...) returned, and call release() of that"
             )
-        who = threading.get_ident(), task
-        return ([each for each in here if each._holder == who] or here)[-1]
+        if len(here) > 1:
+            who = threading.get_ident(), task
+            entered = [each for each in here if block and each._caller.has_entered_at(block)]
+            own = [each for each in here if (each._caller.thread, each._caller.task) == who]
+            here = entered or own or here
+        return here[-1]
 
     def _mark_released(self, held: HeldLock) -> Lost | None:
         """Mark the lock `held` as released.
@@ -434,12 +439,14 @@ class DistributedLock:
             except Lost as error:
                 lost = error
         held._active = False
+        held._caller.leave_block()
         self._runtime.held.pop(held, None)
         return lost
 
     def _abandon(self, held: HeldLock) -> None:
         """Release the lock `held` in the background, even if it was lost or never granted."""
         held._active = False
+        held._caller.leave_block()
         self._runtime.held.pop(held, None)
         with contextlib.suppress(RuntimeError):  # a closed session holds nothing
             self._runtime.run(self._release_held(held))
@@ -527,10 +534,9 @@ class DistributedLock:
             if seams.simulator is None:
                 os._exit(EXIT)
             seams.simulator.exit(EXIT)
-        elif on_lost is not None and seams.simulator is not None:
-            asyncio.get_running_loop().call_soon(on_lost)
         elif on_lost is not None:
-            threading.Thread(target=on_lost, name="comitia lost", daemon=True).start()
+            assert held._loop_thread is not None
+            held._loop_thread.start_callback(on_lost)
         elif self._options.rejoins and held._active:
             held._rejoining = asyncio.ensure_future(self._rejoin(held))
 

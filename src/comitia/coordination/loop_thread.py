@@ -23,6 +23,8 @@ from comitia.system.seams import Simulator
 
 R = TypeVar("R")
 
+CLOSE_TIMEOUT_S = 5.0
+
 
 class DialerLoop(RealTimeLoop):
     """An event loop whose outgoing connections try all IP addresses of a host name.
@@ -60,8 +62,11 @@ class LoopThread:
     def __init__(self) -> None:
         self.process = os.getpid()
         """The ID of the process that has the thread; a forked child inherits only this object."""
-        self.loop: asyncio.AbstractEventLoop = DialerLoop()
         self._closing = False  # checked after scheduling: `close` cancels all earlier calls
+        self._start_thread()
+
+    def _start_thread(self) -> None:
+        self.loop: asyncio.AbstractEventLoop = DialerLoop()
         self._thread = threading.Thread(
             target=self.loop.run_forever, name="comitia session", daemon=True
         )
@@ -82,22 +87,23 @@ class LoopThread:
         that mutex and stop renewing leases.
         """
         begun: list[asyncio.Task[R]] = []
-        finished: SimpleQueue[asyncio.Task[R]] = SimpleQueue()
 
-        def on_done(task: asyncio.Task[R]) -> None:
-            if not task.cancelled():
-                task.exception()  # a caller that has left does not collect the result
-            finished.put(task)
+        def schedule(send: Callable[[asyncio.Task[R]], None]) -> None:
+            def on_done(task: asyncio.Task[R]) -> None:
+                if not task.cancelled():
+                    task.exception()  # a caller that has left does not collect the result
+                send(task)
 
-        def begin() -> None:
-            begun.append(self.loop.create_task(coroutine))
-            begun[0].add_done_callback(on_done)
+            def begin() -> None:
+                begun.append(self.loop.create_task(coroutine))
+                begun[0].add_done_callback(on_done)
 
-        try:
             self.loop.call_soon_threadsafe(begin)
             if self._closing:
                 raise CancelledError
-            task = finished.get()
+
+        try:
+            task = self._receive(schedule)
         except BaseException:
             with contextlib.suppress(RuntimeError):  # a signal handler has closed the session
                 self.loop.call_soon_threadsafe(lambda: [task.cancel() for task in begun])
@@ -106,16 +112,29 @@ class LoopThread:
             raise CancelledError
         return task.result()
 
+    def _receive(self, begin: Callable[[Callable[[R], None]], None]) -> R:
+        """Call `begin(send)`, and block until some thread calls `send`; return what it sends."""
+        arrived: SimpleQueue[R] = SimpleQueue()
+        begin(arrived.put)
+        return arrived.get()
+
+    def start_callback(self, callback: Callable[[], object]) -> None:
+        """Start a function of the program, which may block, outside this loop."""
+        threading.Thread(target=callback, name="comitia lost", daemon=True).start()
+
+    def _begin_closing(self) -> Future[None]:
+        self._closing = True
+        return asyncio.run_coroutine_threadsafe(self._cancel_all(), self.loop)
+
     async def _cancel_all(self) -> None:
         while tasks := asyncio.all_tasks() - {asyncio.current_task()}:  # tasks may start others
             await asyncio.gather(*map(cancel_and_wait, tasks))
 
     def close(self) -> None:
         """Cancel all tasks, then stop the loop and its thread."""
-        self._closing = True
-        asyncio.run_coroutine_threadsafe(self._cancel_all(), self.loop).result(5)
+        self._begin_closing().result(CLOSE_TIMEOUT_S)
         self.loop.call_soon_threadsafe(self.loop.stop)
-        self._thread.join(5)
+        self._thread.join(CLOSE_TIMEOUT_S)
         self.loop.close()
 
 
@@ -132,6 +151,9 @@ class SimulatedLoopThread(LoopThread):
             "the simulator has no blocking calls of a session: write `async with`, or "
             "`await method.aio(...)`"
         )
+
+    def start_callback(self, callback: Callable[[], object]) -> None:
+        asyncio.get_running_loop().call_soon(callback)
 
     def close_after(self, last: Coroutine[Any, Any, None]) -> Future[None]:
         """Run `last`, cancel all other tasks and stop the loop, all in the background."""

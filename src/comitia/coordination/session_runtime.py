@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
@@ -17,9 +16,15 @@ from typing import Any, TypeVar
 
 from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.errors import Unreachable
+from comitia.coordination.gevent_loop import GeventLoopThread, threads_are_greenlets
 from comitia.coordination.lease_timer import with_timeout
 from comitia.coordination.loop_thread import LoopThread, SimulatedLoopThread
-from comitia.coordination.shutdown import SHUTDOWN_TIMEOUT_S, register_owner, unregister_owner
+from comitia.coordination.shutdown import (
+    SHUTDOWN_TIMEOUT_S,
+    others_may_work,
+    register_owner,
+    unregister_owner,
+)
 from comitia.system import seams
 
 R = TypeVar("R")
@@ -71,7 +76,8 @@ class SessionRuntime:
                 self._started = SimulatedLoopThread(seams.simulator, self.end), backend
             if self._started is None:
                 backend = self.make()  # first: it may raise
-                self._started = LoopThread(), backend
+                loop_thread = GeventLoopThread() if threads_are_greenlets() else LoopThread()
+                self._started = loop_thread, backend
                 register_owner(self)
             return self._started
 
@@ -104,6 +110,9 @@ class SessionRuntime:
         """Release all locks, disconnect, and stop the loop thread."""
         with self._mutex:
             started, self._started, self.closed = self._started, None, True
+        self._stop(started)
+
+    def _stop(self, started: tuple[LoopThread, LockBackend] | None) -> None:
         unregister_owner(self)
         if started is None:
             return
@@ -114,7 +123,7 @@ class SessionRuntime:
         if isinstance(loop_thread, SimulatedLoopThread):
             self._simulated_close = loop_thread.close_after(_disconnect(backend))
         else:
-            loop_thread.run(_disconnect(backend)).result()
+            loop_thread.wait(_disconnect(backend))
             loop_thread.close()
 
     async def close_aio(self) -> None:
@@ -124,21 +133,22 @@ class SessionRuntime:
             await asyncio.shield(asyncio.wrap_future(self._simulated_close))
 
     def end(self) -> None:
-        """Close the session because the process is exiting."""
-        self.ending = True
-        self.close()
-
-    @property
-    def held_by_other_thread(self) -> bool:
-        """Whether a live thread other than the current one holds a lock."""
-        others = sys._current_frames().keys() - {threading.get_ident()}
-        return any(thread in others for thread in list(self.held.values()))
+        """Close the session because the process is exiting, unless its locks may be in use."""
+        with self._mutex:
+            # A thread that enters `held` after the check needs `_started`, and so waits for this.
+            started, self._started = self._started, None
+            threads = {thread for held, thread in self.held.copy().items() if not held.forked}
+            if threads and seams.simulator is None and others_may_work(threads):
+                self._started = started
+                return
+            self.ending = self.closed = True
+        self._stop(started)
 
     def exit_cleanup(self) -> Callable[[], object] | None:
         """Return a picklable function that releases this session's locks, or None.
 
-        On a fatal signal, the process may `exec` a small program that calls this function.  The
-        result is None if the lock backend was never started or offers no such function.
+        Another program calls it when this one has ended.  The result is None if the session is
+        closed, or its backend was never started or offers no such function.
         """
         return None if self._started is None else self._started[1].exit_cleanup()
 

@@ -6,9 +6,11 @@ releases all locks and then lets the signal take its default effect.  It leaves 
 alone, whether they are installed earlier or later, in Python or in C: `atexit` covers a program
 that exits by itself.
 
-A lock must not be released while a thread still works under it.  The handler interrupts only the
-main thread.  So if another thread holds a lock, the process calls `exec`, which ends all threads at
-once, and the new program releases their locks.
+A lock must not be released while a thread still works under it.  A signal handler interrupts only
+the main thread, and daemon threads outlive `atexit`.  So if another thread may be using a lock, a
+small program releases it once all threads have ended.  After a signal, `exec` replaces the process
+with that program; otherwise it is a child that waits for the end of its parent.  If that is
+impossible, the lock expires.
 """
 
 from __future__ import annotations
@@ -21,10 +23,14 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
+from traceback import walk_stack
 from types import FrameType
 from typing import NoReturn, Protocol
+
+from comitia.coordination.gevent_loop import threads_are_greenlets
 
 SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 SHUTDOWN_TIMEOUT_S = 2.0
@@ -32,6 +38,8 @@ SHUTDOWN_TIMEOUT_S = 2.0
 PIPE_BYTES = 1 << 16
 """The capacity of a pipe: a write of up to this size does not block."""
 
+_OWN_PACKAGES = ("comitia", "kazoo")
+"""Their threads serve sessions and members, and do not work under the program's locks."""
 _CLEANUP_PROGRAM = (
     "import sys; sys.path[:] = {path!r}; "
     "from comitia.coordination.shutdown import run_cleanups; run_cleanups({pipe}, {number})"
@@ -42,38 +50,65 @@ class LockOwner(Protocol):
     """An object whose locks must be released when the process exits."""
 
     def end(self) -> None:
-        """Release all locks."""
-
-    @property
-    def held_by_other_thread(self) -> bool:
-        """Whether a live thread other than the current one holds a lock."""
+        """Release all locks, unless `others_may_work` under them."""
 
     def exit_cleanup(self) -> Callable[[], object] | None:
-        """Return a picklable function that releases this owner's locks, or None.
-
-        On a fatal signal, the process may replace itself with a small cleanup program (by `exec`),
-        in order to stop all its threads.  The cleanup program then calls the returned function.
-        """
+        """Return a picklable function that releases what `end` has not released, or None."""
 
 
-_owners: dict[LockOwner, None] = {}
+_owners: dict[LockOwner, ExitStack] = {}
+"""For each owner, what unregisters its exit handlers."""
 
 
 def register_owner(owner: LockOwner) -> None:
-    """Arrange for `owner.end` to be called when this process exits."""
-    _owners[owner] = None
-    atexit.register(owner.end)
+    """Arrange for the locks of `owner` to be released when this process exits."""
+    handlers = _owners[owner] = ExitStack()
+    on_exit = atexit.register(partial(_on_exit, owner))
+    handlers.callback(atexit.unregister, on_exit)
     if (process := sys.modules.get("multiprocessing.process")) and process.parent_process():
         # Children of multiprocessing do not run the functions registered above.
         from multiprocessing.util import Finalize
 
-        Finalize(None, owner.end, exitpriority=1)
+        handlers.callback(Finalize(None, on_exit, exitpriority=1).cancel)
 
 
 def unregister_owner(owner: LockOwner) -> None:
     """Undo `register_owner`."""
-    _owners.pop(owner, None)
-    atexit.unregister(owner.end)
+    if (handlers := _owners.pop(owner, None)) is not None:
+        handlers.close()
+
+
+def others_may_work(holders: set[int]) -> bool:
+    """Return whether another thread may be using the locks that the threads `holders` acquired.
+
+    A holder may have passed its work on, so every thread that runs the program's code counts.
+    """
+    if threads_are_greenlets():  # nothing lists them
+        return True
+    others = sys._current_frames()
+    del others[threading.get_ident()]
+    return any(thread in holders or _runs_program(frame) for thread, frame in others.items())
+
+
+def _runs_program(frame: FrameType) -> bool:
+    modules = (str(each.f_globals.get("__name__")) for each, _ in walk_stack(frame))
+    packages = (each.partition(".")[0] for each in modules)
+    beyond_stdlib = [each for each in packages if each not in sys.stdlib_module_names]
+    return bool(beyond_stdlib) and beyond_stdlib[-1] not in _OWN_PACKAGES
+
+
+def _on_exit(owner: LockOwner) -> None:
+    owner.end()
+    if (cleanup := owner.exit_cleanup()) is None:
+        return
+    with suppress(OSError):  # the locks will expire
+        reading = _pipe_with([cleanup])
+        files = [
+            (os.POSIX_SPAWN_DUP2, reading, 0),
+            *((os.POSIX_SPAWN_OPEN, output, os.devnull, os.O_WRONLY, 0) for output in (1, 2)),
+        ]
+        words = _cleanup_command(0, 0)
+        os.posix_spawn(words[0], words, os.environ, file_actions=files, setpgroup=0)
 
 
 def install_signal_handlers() -> None:
@@ -105,10 +140,10 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
     until_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
     cleanups = []
     for owner in list(_owners):
-        if owner.held_by_other_thread:
-            cleanups.append(owner.exit_cleanup())
-        elif time.monotonic() < until_s:
+        # Under gevent this handler may run in the hub, which cannot wait.
+        if time.monotonic() < until_s and not threads_are_greenlets():
             owner.end()
+        cleanups.append(owner.exit_cleanup())
     signal.signal(number, signal.SIG_DFL)
     if any(cleanups):
         _exec_cleanup([cleanup for cleanup in cleanups if cleanup], number)
@@ -123,36 +158,51 @@ def _die(number: int) -> NoReturn:
 def _exec_cleanup(cleanups: list[Callable[[], object]], number: int) -> None:
     """Use `exec` to start a program that runs `cleanups` and then dies of the signal `number`.
 
-    This returns only if `exec` is impossible.  The pickled `cleanups` may contain passwords, so
-    they are passed through a pipe and not on the command line.
+    This returns only if `exec` is impossible.
+    """
+    with suppress(OSError):
+        reading = _pipe_with(cleanups)
+        os.set_inheritable(reading, True)
+        words = _cleanup_command(reading, number)
+        os.execv(words[0], words)
+
+
+def _pipe_with(cleanups: list[Callable[[], object]]) -> int:
+    """Return the reading end of a pipe with `cleanups`, which may contain passwords.
+
+    The kernel closes the other end after all threads, at `exec` or the exit.  Raises OSError.
     """
     data = pickle.dumps(cleanups)
-    if not sys.executable or len(data) > PIPE_BYTES:
-        return
+    if len(data) > PIPE_BYTES:
+        raise OSError("the cleanups do not fit into a pipe")
     reading, writing = os.pipe()
     os.write(writing, data)
-    os.close(writing)
-    os.set_inheritable(reading, True)
-    program = _CLEANUP_PROGRAM.format(path=sys.path, pipe=reading, number=number)
-    with suppress(OSError):
-        os.execv(sys.executable, [sys.executable, "-c", program])
+    return reading
+
+
+def _cleanup_command(pipe: int, number: int) -> list[str]:
+    """Return the command line that calls `run_cleanups`.  Raises OSError."""
+    if "python" not in Path(sys.executable or "").name.lower() or hasattr(sys, "frozen"):
+        raise OSError("the executable is no interpreter, but uWSGI or a bundled program")
+    program = _CLEANUP_PROGRAM.format(path=[*map(str, sys.path)], pipe=pipe, number=number)
+    return [sys.executable, "-c", program]
 
 
 def run_cleanups(pipe: int, number: int) -> None:
-    """Run the pickled cleanup functions from `pipe`, then terminate with the signal `number`.
+    """The cleanup program: wait until `pipe` is closed, and run the functions that it carries.
 
-    A process that gets a fatal signal may replace itself (by `exec`) with a small program that
-    releases its locks.  This is the main function of that program.
+    Then terminate with the signal `number`, unless that is 0.
     """
     with os.fdopen(pipe, "rb") as file:
-        cleanups = pickle.load(file)  # noqa: S301 - from this very process
+        cleanups = pickle.loads(file.read())  # noqa: S301 - from this process or its parent
     working = [threading.Thread(target=cleanup, daemon=True) for cleanup in cleanups]
     for thread in working:
         thread.start()
     until_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
     for thread in working:
         thread.join(max(0, until_s - time.monotonic()))
-    _die(number)
+    if number:
+        _die(number)
 
 
 def _after_fork() -> None:

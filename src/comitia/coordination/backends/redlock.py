@@ -246,7 +246,7 @@ class RedlockBackend(LockBackend):
             await master.close()
 
     def exit_cleanup(self) -> Callable[[], object]:
-        held = [(claim.place, cast(RedlockState, claim.state).secret) for claim in self._held]
+        held = [(claim.place, cast(RedlockState, claim.state).secret) for claim in [*self._held]]
         return partial(_unlock, [master.server for master in self._masters], held)
 
 

@@ -40,6 +40,7 @@ ZooKeeper's leader counts from the last heartbeat that a follower has forwarded,
 twice per tick.  If that follower fails, the leader may know only the previous renewal, which is a
 third of the period older.  No session is shorter than two ticks.
 """
+MAX_CACHED_PARENTS = 1000
 SEQUENCE_NUMBERS = 1 << 32
 """The sequence numbers of a parent's children wrap around after this many."""
 ENDED = "ZooKeeper has ended this session: it was not renewed in time"
@@ -254,6 +255,8 @@ class ZooKeeperSession:
                 value, stat = node
                 entry = QueueEntry(child.rpartition("_")[0], stat.czxid, value.decode())
             found[child] = entry
+        if len(self._entry_cache) >= MAX_CACHED_PARENTS:
+            self._entry_cache.clear()
         if found:
             self._entry_cache[parent] = found
         else:

@@ -1,0 +1,106 @@
+"""The jobs of a pool wait for each other's locks, and only a nested block is refused."""
+
+import asyncio
+import gc
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import copy_context
+from functools import partial
+from multiprocessing.pool import ThreadPool
+
+import pytest
+
+import comitia
+
+pytestmark = pytest.mark.heavy
+
+
+@contextmanager
+def dependency(lock):
+    with lock as held:
+        yield held
+
+
+@pytest.fixture(params=["executor", "copied contexts", "multiprocessing"])
+def in_pool(request):
+    """A function that runs its argument in the only thread of a pool."""
+    with ThreadPoolExecutor(1) as executor, ThreadPool(1) as pool:
+        yield {
+            "executor": lambda job: executor.submit(job).result(),
+            "copied contexts": lambda job: executor.submit(copy_context().run, job).result(),
+            "multiprocessing": pool.apply,
+        }[request.param]
+
+
+def requests(lock):
+    """Return the ways to begin and end a request."""
+    generator, stack = dependency(lock), ExitStack()
+    return [
+        (generator.__enter__, partial(generator.__exit__, None, None, None)),
+        (partial(stack.enter_context, lock), stack.close),
+        (lock.acquire, lock.release),
+    ]
+
+
+def test_the_next_job_of_a_thread_is_another_caller(member, connect, in_pool):
+    lock = connect(member).lock("x", wait=0)
+    for begin, end in requests(lock):
+        in_pool(begin)
+        for begin_next, _ in requests(lock):
+            with pytest.raises(comitia.NotAcquired):
+                in_pool(begin_next)
+        end()
+
+
+def in_one_statement(lock):
+    with lock, lock:
+        pass
+
+
+def by_recursion(lock):
+    with dependency(lock):
+        by_recursion(lock)
+
+
+def in_a_loop(lock):
+    with ExitStack() as stack:
+        for _ in range(2):
+            stack.enter_context(dependency(lock))
+
+
+def in_a_coroutine(lock):
+    with lock.acquire():
+        asyncio.run(lock.acquire.aio())
+
+
+def test_a_nested_block_is_refused_in_a_pool(member, connect, in_pool):
+    lock = connect(member).lock("x", wait=0)
+    for nest in (in_one_statement, by_recursion, in_a_loop, in_a_coroutine):
+        with pytest.raises(RuntimeError, match="not reentrant"):
+            in_pool(partial(nest, lock))
+
+
+def test_a_block_that_ends_in_another_thread_frees_its_own_place(member, connect, in_pool):
+    semaphore = connect(member).semaphore("x", 2)
+    for begin, end in requests(semaphore)[:2]:
+        first = in_pool(begin)
+        with semaphore as second:
+            end()
+            assert first.lost and not second.lost
+
+
+def test_a_session_keeps_nothing_of_past_locks(member, connect):
+    session, other = connect(member), connect(member)
+
+    def request(name):
+        with session.lock(name, on_lost=print) as held, suppress(comitia.NotAcquired):
+            other.lock(name).acquire(wait=0)
+        return weakref.ref(held), weakref.ref(held._claim)
+
+    past = [each for number in range(10) for each in request(f"order/{number}")]
+    session.places(), other.places()  # their loops have finished the earlier work
+    gc.collect()
+    assert not any(each() for each in past)
+    for state in (each._runtime.backend._current for each in (session, other)):
+        assert not (state.waiting or state.refused or state.resent or state.lease._urgent)
