@@ -16,7 +16,6 @@ __version__ = "1.1.0.dev0"
 finder.install()
 
 if TYPE_CHECKING:
-    from comitia import bft as bft
     from comitia.coordination.connect_by_url import connect
     from comitia.coordination.errors import Lost, NotAcquired, Unreachable, Unsupported
     from comitia.embedded.decorators import command, query
