@@ -179,3 +179,21 @@ def test_a_lock_that_nobody_uses_leaves_nothing_behind(tmp_path: Path) -> None:
                 pass
     finally:
         servers.stop()
+
+
+def test_past_names_and_attempts_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zookeeper, "MAX_CACHED_PARENTS", 3)
+    made, watchers, woken = line(monkeypatch, 3), set(), []
+    client, get = made._client, made._client.get_async
+    client.get_async = lambda path, watch=None: watchers.add(watch) or get(path)
+    client.delete_async = client.sync_async
+    for name in "abcdef":
+        client.nodes, made._nodes[name] = ["holder_1", f"{name}_2"], f"{name}_2"
+        made.entries(f"lock:{name}")
+        assert not made.poll("lock:x", name, 1, lambda name=name: woken.append(name))
+        if name != "f":
+            made.remove("lock:x", name)
+    (watcher,) = watchers - {None}
+    for path in ("/elsewhere", client.watched[-1]):
+        watcher(SimpleNamespace(path=path))
+    assert woken == ["f"] and len(made._entry_cache) <= 3

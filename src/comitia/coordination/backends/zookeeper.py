@@ -137,6 +137,8 @@ class ZooKeeperSession:
         """Entries whose create request got no reply, so that they may exist."""
         self._entry_cache: dict[str, dict[str, QueueEntry]] = {}
         """A cache of entries, which never change, by parent and node."""
+        self._waiters: dict[str, tuple[str, Callable[..., object]]] = {}
+        """For each waiting entry, the path that it watches and its callback."""
         try:
             self._client.start(timeout=max(ttl_s, self._timeout_s))
         except KazooTimeoutError as error:
@@ -230,7 +232,7 @@ class ZooKeeperSession:
 
     def poll(self, place: str, name: str, size: int, notify: Callable[..., object]) -> int:
         parent, mine = _path(place), self._nodes[name]
-        children = self._children(parent, notify if size > 1 else None)
+        children = self._children(parent, self._watcher(name, parent, notify) if size > 1 else None)
         position = children.index(mine) if mine in children else -1
         if position < 0:
             raise Lost(ENDED)
@@ -240,9 +242,22 @@ class ZooKeeperSession:
             return int(stat.czxid)
         # Each waiting program watches the entry before its own, so the end of an entry wakes only
         # one.
-        if size == 1 and not self._wait("get", f"{parent}/{children[position - 1]}", watch=notify):
+        previous = f"{parent}/{children[position - 1]}"
+        if size == 1 and not self._wait("get", previous, self._watcher(name, previous, notify)):
             notify()
         return 0
+
+    def _watcher(self, name: str, path: str, notify: Callable[..., object]) -> Callable[..., None]:
+        """Return one watcher for all waiters, since kazoo keeps each until its node changes."""
+        self._waiters[name] = path, notify
+        if name not in self._nodes:  # another thread has just removed it
+            self._waiters.pop(name, None)
+        return self._on_change
+
+    def _on_change(self, event: Any) -> None:
+        for path, notify in list(self._waiters.values()):
+            if event.path in (path, None):  # None: the connection has changed
+                notify()
 
     def entries(self, place: str) -> Sequence[QueueEntry]:
         parent = _path(place)
@@ -269,6 +284,7 @@ class ZooKeeperSession:
         for child in [self._nodes[name]] if sure else self._named(parent, name):
             self._wait("delete", f"{parent}/{child}")
         self._nodes.pop(name, None)
+        self._waiters.pop(name, None)
         self._unconfirmed.discard(name)
 
     def end(self) -> None:
