@@ -164,15 +164,35 @@ def test_others_do_not_wait_while_many_arguments_are_read() -> None:
     assert calls < 50 * len(pieces)
 
 
-@pytest.mark.parametrize("before", [b"", b"*1\r\n$4\r\nPING\r\n", b"*2\r\n", b"*99\r\n$1\r\na\r\n"])
+@pytest.mark.parametrize(("length", "depth"), [(10_000_000, 1), (99_999, 20), (999, 500)])
+@pytest.mark.parametrize(
+    "before",
+    [
+        b"",
+        b"*2\r\n$1\r\na..",
+        b"*99\r\n$1\r\na..",
+        b"*1\r\n$4\r\nPING\r\n",
+        b"*2\r\n",
+        b"*99\r\n$1\r\na\r\n",
+    ],
+)
 @pytest.mark.parametrize("kind", [b"*", b"~", b">", b"|"])
-def test_no_memory_is_taken_for_what_a_header_only_announces(before: bytes, kind: bytes) -> None:
+def test_no_memory_is_taken_for_what_a_header_only_announces(
+    before: bytes, kind: bytes, length: int, depth: int
+) -> None:
     tracemalloc.start()
     try:
-        fed(before + kind + b"10000000\r\n$1\r\na\r\n")
+        fed(before + b"%b%d\r\n" % (kind, length) * depth + b"$1\r\na\r\n")
         assert tracemalloc.get_traced_memory()[1] < 1 << 20
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("values", [[b"ann|1700000000", b"2*99999"], [b""] * 2000])
+def test_hiredis_parses_long_commands_and_values_that_end_like_headers(values, monkeypatch) -> None:
+    monkeypatch.delattr(IncrementalParser, "feed")
+    command = [b"RPUSH", b"k", *values]
+    assert fed(bulk_command(command) * 2) == ([command] * 2, None)
 
 
 def test_the_longest_value_there_may_be_is_read() -> None:

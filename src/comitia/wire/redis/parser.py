@@ -39,6 +39,8 @@ MAX_LINE = 64 << 10
 """The longest header or inline command, in bytes."""
 MANY = 50
 """If more arguments than this are still to come, hiredis parses them in bulk."""
+LOOKAHEAD = 256
+"""Hiredis then gets so many bytes for each of them, and not all later commands of a pipeline."""
 
 Command = list[bytes]
 
@@ -53,8 +55,28 @@ class OversizedCommand(list[bytes]):
     text = f"ERR too long: a value has at most {MAX_BULK} bytes here, and a command {MAX_REQUEST}"
 
 
-# Hiredis allocates memory at once for all elements that a header announces, which may be 2^31.
-_announces_many = re.compile(rb"\n[*~>|%]\d{6}").search
+_lengths_anywhere = re.compile(rb"\*(\d{2,19})\r").findall
+_lengths_at_line_starts = re.compile(rb"\n\*(\d{2,19})\r").findall
+_string_headers = re.compile(rb"[$=!](\d{1,19})\r\n").finditer
+
+
+def _announces_too_much(data: bytes) -> bool:
+    """Return whether the headers in `data` may announce more elements than it has bytes.
+
+    Hiredis must not see such data: it allocates all elements of an array at once, up to 2^32, and
+    does so for every nested array.  Lengths of one digit cost too little to count.
+    """
+    # RESP3's aggregates count as arrays.  This is faster than a character class or `translate`.
+    data = data.replace(b"~", b"*").replace(b">", b"*").replace(b"|", b"*").replace(b"%", b"*")
+    lengths = _lengths_anywhere(data)
+    if not lengths or sum(map(int, lengths)) <= len(data):
+        return False
+    if sum(map(int, _lengths_at_line_starts(b"\n" + data))) > len(data):
+        return True
+    # A value such as `ann|1700000000` is no header, since headers begin a line.  But hiredis skips
+    # any two bytes after a string, so that holds only if all strings end properly.
+    ends = (header.end() + int(header[1]) for header in _string_headers(data))
+    return not all(b"\r\n".startswith(data[end : end + 2]) for end in ends)
 
 
 class RequestParser:
@@ -94,7 +116,7 @@ class RequestParser:
 
         Returns None if the incremental parser is needed, for example for an incomplete command.
         """
-        if data[1:7].isdigit() or _announces_many(data):
+        if _announces_too_much(data):
             return None
         reader = self._reader
         try:
@@ -162,8 +184,8 @@ class IncrementalParser:
             if self._missing >= 0:
                 position = self._bulk(data, position)
             elif together and self._expected - self._count > MANY and not self._line:
-                position = self._read_many(data, position)
-                together = False  # the rest of `data` is incomplete, or needs a closer look
+                start, position = position, self._read_many(data, position)
+                together = position > start  # or the next one is long, incomplete or malformed
             else:
                 line, position = self._read_line(data, position)
                 if line is None:
@@ -207,8 +229,8 @@ class IncrementalParser:
 
         Returns the position after them, or `position` unchanged if this fast path does not apply.
         """
-        rest = data[position:]
-        if not rest.startswith(b"$") or _announces_many(rest):
+        rest = data[position : position + LOOKAHEAD * (self._expected - self._count)]
+        if not rest.startswith(b"$") or _announces_too_much(rest):
             return position
         reader = hiredis.Reader()
         reader.feed(rest)
