@@ -238,7 +238,8 @@ class BlockedClients:
             self._mark(queues)
         else:
             self._mark(place for place in news.touched if place in queues)
-            self._mark(place for place in queues if place[0] in news.replaced)
+            if news.replaced:
+                self._mark(place for place in queues if place[0] in news.replaced)
 
     def _check(self) -> None:
         """Run the periodic check for blocked clients, and reschedule it while there are any.
@@ -278,17 +279,21 @@ class BlockedClients:
     def _serve_marked(self) -> None:
         self._serve_scheduled = False
         marked, self._marked = self._marked, {}
+        counted: dict[BlockedClient, int | Failure] = {}
         for place in marked:
             for queue in [*self._queues.get(place, {}).values()]:
-                self._serve(queue)
+                self._serve(queue, counted)
         new, self._new = self._new, []
         for waiter in new:
             self._ask(waiter)
 
-    def _serve(self, queue: dict[BlockedClient, None]) -> None:
+    def _serve(
+        self, queue: dict[BlockedClient, None], counted: dict[BlockedClient, int | Failure]
+    ) -> None:
         """Retry the commands of the blocked clients in `queue`, which all wait for the same key.
 
-        Only as many clients are retried as there are elements available.
+        Only as many clients are retried as there are elements available.  `counted` keeps the
+        results of `_available`, which examines all keys of a client, for its other queues.
         """
         trying = 0
         refused: list[tuple[BlockedClient, Failure]] = []
@@ -296,7 +301,8 @@ class BlockedClients:
             if waiter.busy:
                 trying += waiter.executing
                 continue
-            served = self._available(waiter)
+            if (served := counted.get(waiter)) is None:
+                served = counted[waiter] = self._available(waiter)
             if isinstance(served, Failure):
                 if waiter.confirmed_empty:
                     refused.append((waiter, served))

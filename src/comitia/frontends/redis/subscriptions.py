@@ -12,14 +12,14 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from itertools import chain
+from itertools import chain, islice
 from typing import Protocol
 
 import msgspec
 
 from comitia.frontends.redis.local_replica_access import DatabaseEvents
 from comitia.frontends.redis.member_addresses import ReplicationView
-from comitia.machines.redis.glob import matcher
+from comitia.machines.redis.glob import Matcher, matcher
 from comitia.machines.redis.key_listeners import Publication
 from comitia.machines.reply import Push, Reply
 from comitia.service.backend import Backend
@@ -105,6 +105,7 @@ class Subscriptions:
         self.db_events = server.db_events
         """The source of messages; None if there is none."""
         self._all: dict[bytes, dict[bytes, Subscribers]] = {CHANNEL: {}, PATTERN: {}, SHARD: {}}
+        self._matchers: dict[bytes, Matcher] = {}  # of the patterns, which no cache may evict
         self._due: dict[Subscriber, list[bytes]] = {}  # messages not yet written
         self._timers: list[asyncio.TimerHandle] = []  # while any client subscribes
         self._failed = 0  # failed checks in a row
@@ -118,6 +119,8 @@ class Subscriptions:
     def add(self, connection: Subscriber, kind: bytes, name: bytes) -> None:
         """Subscribe `connection` to `name`: it gets all messages published from now on."""
         self._all[kind].setdefault(name, {})[connection] = None
+        if kind == PATTERN and name not in self._matchers:
+            self._matchers[name] = matcher(name)
         known = connection.subscribed.setdefault(kind, {})
         if name not in known:
             known[name] = None
@@ -151,6 +154,8 @@ class Subscriptions:
             del subscribers[connection]
             if not subscribers:
                 del self._all[kind][name]
+                if kind == PATTERN:
+                    del self._matchers[name]
             if not self:
                 self._end()
         if not any(connection.subscribed.values()):
@@ -177,10 +182,14 @@ class Subscriptions:
             kind = SHARD if sharded else CHANNEL
             if found := self._all[kind].get(channel):
                 self._send(found, [kind + b"message", channel, message])
-            if not sharded:
-                for pattern, subscribers in self._all[PATTERN].items():
-                    if matcher(pattern)(channel):
-                        self._send(subscribers, [b"pmessage", pattern, channel, message])
+            if self._matchers and not sharded:
+                for pattern, subscribers in self._matching(channel).items():
+                    self._send(subscribers, [b"pmessage", pattern, channel, message])
+
+    def _matching(self, channel: bytes) -> dict[bytes, Subscribers]:
+        """Return the patterns that match `channel`, with their subscribers."""
+        patterns = self._all[PATTERN]
+        return {name: patterns[name] for name, fits in self._matchers.items() if fits(channel)}
 
     def _send(self, to: Iterable[Subscriber], message: Sequence[Reply]) -> None:
         if not self._due:
@@ -190,7 +199,7 @@ class Subscriptions:
             self._due.setdefault(connection, []).append(encoded[connection.version])
 
     def _flush(self) -> None:
-        for connection in list(self._due)[:WRITES_PER_TURN]:
+        for connection in list(islice(self._due, WRITES_PER_TURN)):
             self._write(connection)
         if self._due:
             asyncio.get_running_loop().call_soon(self._flush)
@@ -213,7 +222,7 @@ class Subscriptions:
         channel = args[1]
         if args[0].upper() == b"SPUBLISH":
             return len(self._all[SHARD].get(channel, ()))
-        fitting = [who for name, who in self._all[PATTERN].items() if matcher(name)(channel)]
+        fitting = self._matching(channel).values()
         return len(self._all[CHANNEL].get(channel, ())) + sum(map(len, fitting))
 
     # -- noticing missed messages --

@@ -8,17 +8,17 @@ also have selectors, further sets of rules: a command is allowed if any one set 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import lru_cache, partial
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property, lru_cache, partial
 from hashlib import sha256
 from itertools import pairwise
-from operator import eq
+from typing import Any
 
 import msgspec
 
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, text_of
-from comitia.machines.redis.glob import matcher
+from comitia.machines.redis.glob import Matcher, matcher
 from comitia.machines.reply import Failure
 
 DEFAULT = b"default"
@@ -59,7 +59,7 @@ def hash_password(password: bytes) -> bytes:
     return sha256(password).hexdigest().encode()
 
 
-class AclUser(msgspec.Struct, frozen=True, array_like=True):
+class AclUser(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """An ACL user with its passwords and rules; immutable, so a change creates a new one."""
 
     name: bytes
@@ -116,6 +116,12 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
         everywhere = (b"*",)
         return self.commands == (b"+@all",) and self.keys == self.channels == everywhere
 
+    @cached_property
+    def matchers(self) -> Mapping[bytes, Matcher]:
+        """The compiled patterns.  In a shared cache, those of many users would evict each other."""
+        patterns = (*self.keys, *self.readable, *self.writable, *self.channels)
+        return {pattern: matcher(pattern) for pattern in patterns}
+
     def runs(self, command: Command) -> bool:
         """May the user execute `command`, regardless of keys and channels?"""
         return self.permits(command.name, tuple(categories_of(command)))
@@ -158,8 +164,6 @@ def _rules_allow(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...
     fitting |= {b"@" + each.encode() for each in categories}
     return next(rule for rule in reversed(rules) if rule[1:] in fitting)[:1] == b"+"
 
-
-_matcher = lru_cache(1024)(matcher)
 
 DEFAULT_USER = AclUser(DEFAULT, True, True, (), (b"+@all",), (b"*",), (b"*",))
 """The user `default`, until an operator changes it."""
@@ -217,7 +221,10 @@ def _check_rules(user: AclUser, command: Command, args: Sequence[bytes]) -> AclD
         named = args[1:2] if name.endswith("PUBLISH") else args[1:]
         # A pattern must be literally one of the allowed patterns.
         literally = name == "PSUBSCRIBE"
-        return _first_denied("channel", user.channels, named, literally)
+        permits = _channel_test(user, literally)
+        return next(
+            (AclDenial("channel", n, at) for at, n in enumerate(named) if not permits(n)), None
+        )
     everywhere = b"*" in (*user.keys, *user.readable)
     if command.name in ("SORT", "SORT_RO") and not everywhere:
         # these options read keys that are not known in advance
@@ -230,7 +237,7 @@ def _check_rules(user: AclUser, command: Command, args: Sequence[bytes]) -> AclD
         BOTH: user.keys,
     }
     for position, key in enumerate(command.keys_of(args)):
-        if _first_denied("key", allowed[_key_access(command, args, position)], [key]):
+        if not _matches(user, allowed[_key_access(command, args, position)], key):
             return AclDenial("key", key, position)
     return None
 
@@ -290,27 +297,20 @@ def may_subscribe(user: AclUser, names: Iterable[bytes], literally: bool) -> boo
     Set `literally` if the names are glob patterns (PSUBSCRIBE); each must then equal an allowed
     pattern.
     """
-    channels = [channel for rules in user.each for channel in rules.channels]
-    return _first_denied("channel", channels, names, literally) is None
+    tests = [_channel_test(rules, literally) for rules in user.each]
+    return all(any(permits(name) for permits in tests) for name in names)
 
 
-def _first_denied(
-    reason: str, allowed: Sequence[bytes], named: Iterable[bytes], literally: bool = False
-) -> AclDenial | None:
-    """Check the key or channel names `named` against the glob patterns `allowed`.
+def _channel_test(rules: AclUser, literally: bool) -> Matcher:
+    """Return a test whether a name matches one of the channels of `rules`, or literally is one."""
+    if literally and b"*" not in rules.channels:
+        return frozenset(rules.channels).__contains__
+    return partial(_matches, rules, rules.channels)
 
-    Return a denial for the first name that matches none, or None if all match.  With `literally`, a
-    name must equal a pattern.
-    """
-    if b"*" in allowed:
-        return None
-    fits: list[Callable[[bytes], object]] = [
-        partial(eq, pattern) if literally else _matcher(pattern) for pattern in allowed
-    ]
-    return next(
-        (AclDenial(reason, n, at) for at, n in enumerate(named) if not any(fit(n) for fit in fits)),
-        None,
-    )
+
+def _matches(rules: AclUser, patterns: Sequence[bytes], name: bytes) -> bool:
+    """Return whether `name` matches one of `patterns`, which belong to `rules`."""
+    return b"*" in patterns or any(rules.matchers[pattern](name) for pattern in patterns)
 
 
 def join_selectors(rules: Iterable[bytes]) -> list[bytes]:
@@ -332,17 +332,20 @@ def join_selectors(rules: Iterable[bytes]) -> list[bytes]:
 
 def apply_rules(user: AclUser, rules: Iterable[bytes]) -> AclUser:
     """Return `user` with `rules` applied in order.  Raises CommandError for an invalid rule."""
+    draft = _Draft(user)
     for rule in rules:
         try:
-            user = _apply_rule(user, rule)
+            draft.apply(rule)
         except ValueError as error:
             text = f"ERR Error in ACL SETUSER modifier '{text_of(rule)}': {error}"
             raise CommandError(Failure(text)) from error
-    kept = tuple(each for each in dict.fromkeys(user.sasl) if each[0] in user.passwords)
+    user = draft.user()
+    passwords = set(user.passwords)
+    kept = tuple(each for each in dict.fromkeys(user.sasl) if each[0] in passwords)
     return msgspec.structs.replace(user, sasl=kept)
 
 
-_WORDS: dict[bytes, dict[str, object]] = {
+_WORDS: dict[bytes, dict[str, Any]] = {
     b"on": {"on": True},
     b"off": {"on": False},
     b"nopass": {"nopass": True, "passwords": ()},
@@ -364,69 +367,95 @@ _USER_ONLY_RULES = frozenset((
 """Rules that apply to a user as a whole, and are invalid inside a selector."""
 
 
-def _apply_rule(user: AclUser, rule: bytes) -> AclUser:
-    sign, rest = rule[:1], rule[1:]
-    if sign == b"(" and rule[-1:] == b")":
-        selector = AclUser(b"")
-        for each in rule[1:-1].split():
-            if each.lower() in _USER_ONLY_RULES or each[:1] in (b"#", b"!", b"("):
-                raise ValueError("Syntax error")
-            selector = _apply_rule(selector, each)
-        return msgspec.structs.replace(user, selectors=(*user.selectors, selector))
-    if rule.lower() == b"reset":
-        return AclUser(user.name)
-    if (changed := _WORDS.get(rule.lower())) is not None:
-        return msgspec.structs.replace(user, **changed)
-    if sign in (b"#", b"!"):
-        if not _HASH.fullmatch(rest):
+class _Draft:
+    """A user while rules change it, in a form in which no rule has to copy the earlier ones."""
+
+    def __init__(self, user: AclUser) -> None:
+        self._fields: dict[str, Any] = {}
+        self._set(msgspec.structs.asdict(user))
+
+    def _set(self, fields: Mapping[str, Any]) -> None:
+        for name, value in fields.items():
+            if not isinstance(value, tuple):
+                self._fields[name] = value
+            else:  # only these two may have duplicates
+                is_list = name in ("selectors", "sasl")
+                self._fields[name] = list(value) if is_list else dict.fromkeys(value)
+
+    def user(self) -> AclUser:
+        """Return the user with the rules that were applied."""
+        tuples = {name: tuple(v) for name, v in self._fields.items() if isinstance(v, list | dict)}
+        return AclUser(**{**self._fields, **tuples})
+
+    def apply(self, rule: bytes) -> None:
+        """Apply one rule.  Raises ValueError if it is invalid."""
+        sign, rest, fields = rule[:1], rule[1:], self._fields
+        if sign == b"(" and rule[-1:] == b")":
+            fields["selectors"].append(_selector(rule[1:-1].split()))
+        elif rule.lower() == b"reset":
+            self._set(msgspec.structs.asdict(AclUser(fields["name"])))
+        elif (changed := _WORDS.get(rule.lower())) is not None:
+            self._set(changed)
+        elif sign in (b"#", b"!"):
+            self._change_password(rest, adds=sign == b"#")
+        elif sign == b"$":
+            password, _, key = rest.partition(b":")
+            fields["sasl"].append((password, key))
+        elif (pattern := _KEYS.fullmatch(rule)) is not None:
+            self._add_pattern("keys", _FIELDS.get((pattern[1] or b"").upper(), "keys"), pattern[2])
+        elif sign == b"&":
+            self._add_pattern("channels", "channels", rest)
+        elif sign in (b"+", b"-") and rest:
+            self._add_command(sign, rest.lower())
+        else:
+            raise ValueError("Syntax error")
+
+    def _change_password(self, hashed: bytes, adds: bool) -> None:
+        if not _HASH.fullmatch(hashed):
             raise ValueError(
                 "The password hash must be exactly 64 characters and contain only lowercase "
                 "hexadecimal characters"
             )
-        others = tuple(each for each in user.passwords if each != rest)
-        if sign == b"#":
-            return msgspec.structs.replace(user, nopass=False, passwords=(*others, rest))
-        if others == user.passwords:
+        passwords = self._fields["passwords"]
+        if not adds and hashed not in passwords:
             raise ValueError("The password you are trying to remove from the user does not exist")
-        return msgspec.structs.replace(user, passwords=others)
-    if sign == b"$":
-        password, _, key = rest.partition(b":")
-        return msgspec.structs.replace(user, sasl=(*user.sasl, (password, key)))
-    if (pattern := _KEYS.fullmatch(rule)) is not None:
-        field = _FIELDS.get((pattern[1] or b"RW").upper(), "keys")
-        if b"*" in user.keys and pattern[2] != b"*":
-            # raises the error that Redis reports for this
-            _add_pattern(user.keys, pattern[2], "keys")
-        if field == "keys" and pattern[2] == b"*":
-            return _apply_rule(user, b"allkeys")
-        return msgspec.structs.replace(
-            user, **{field: tuple(dict.fromkeys((*getattr(user, field), pattern[2])))}
-        )
-    if sign == b"&":
-        return msgspec.structs.replace(user, channels=_add_pattern(user.channels, rest, "channels"))
-    if sign in (b"+", b"-") and rest:
-        rule = rule.lower()
-        if rule[1:] == b"@all":
-            return msgspec.structs.replace(user, commands=(rule,))
-        # A rule for a whole command replaces those for its subcommands.
-        same = (rule[1:], rule[1:] + b"|")
-        others = tuple(
-            each
-            for each in user.commands
-            if each[1:] != same[0] and not each[1:].startswith(same[1])
-        )
-        if all(each[:1] == sign for each in others):  # the rule adds nothing
-            return msgspec.structs.replace(user, commands=others[:1])
-        return msgspec.structs.replace(user, commands=(*others, rule))
-    raise ValueError("Syntax error")
+        passwords.pop(hashed, None)
+        if adds:
+            passwords[hashed], self._fields["nopass"] = None, False
+
+    def _add_pattern(self, what: str, field: str, pattern: bytes) -> None:
+        """Add a pattern for `what`, keys or channels, to `field`."""
+        if pattern == b"*" and field == what:
+            self.apply(f"all{what}".encode())
+        elif pattern == b"*" or b"*" not in self._fields[what]:
+            self._fields[field][pattern] = None
+        else:
+            raise ValueError(
+                f"Adding a pattern after the * pattern (or the 'all{what}' flag) is not valid and "
+                f"does not have any effect. Try 'reset{what}' to start with an empty list of "
+                "patterns"
+            )
+
+    def _add_command(self, sign: bytes, name: bytes) -> None:
+        if name == b"@all":
+            self._set({"commands": (sign + name,)})
+            return
+        rules = self._fields["commands"]
+        replaced = [b"+" + name, b"-" + name]
+        if not name.startswith(b"@"):  # a rule for a command replaces those for its subcommands
+            replaced += [each for each in rules if each.startswith(name + b"|", 1)]
+        for each in replaced:
+            rules.pop(each, None)
+        if all(each[:1] == sign for each in rules):  # the rule adds nothing
+            self._set({"commands": tuple(rules)[:1]})
+        else:
+            rules[sign + name] = None
 
 
-def _add_pattern(patterns: tuple[bytes, ...], pattern: bytes, what: str) -> tuple[bytes, ...]:
-    if pattern == b"*":
-        return (b"*",)
-    if b"*" in patterns:
-        raise ValueError(
-            f"Adding a pattern after the * pattern (or the 'all{what}' flag) is not valid and does "
-            f"not have any effect. Try 'reset{what}' to start with an empty list of patterns"
-        )
-    return tuple(dict.fromkeys((*patterns, pattern)))
+def _selector(rules: Iterable[bytes]) -> AclUser:
+    draft = _Draft(AclUser(b""))
+    for rule in rules:
+        if rule.lower() in _USER_ONLY_RULES or rule[:1] in (b"#", b"!", b"("):
+            raise ValueError("Syntax error")
+        draft.apply(rule)
+    return draft.user()

@@ -6,22 +6,34 @@ import re
 from collections.abc import Callable
 from functools import lru_cache
 
+Matcher = Callable[[bytes], object]
 
-@lru_cache(256)
-def matcher(pattern: bytes) -> Callable[[bytes], object]:
+MAX_CACHED_BYTES = 1024
+"""No cache keeps a longer pattern."""
+
+
+def matcher(pattern: bytes) -> Matcher:
     """Compile a glob pattern (`*`, `?`, `[a-c]`, `[^x]`, backslash) into a predicate on bytes.
 
     Matching never backtracks over an earlier star.  Each section of the pattern between two stars
     is matched at its first occurrence, which is safe because the next star can absorb any remaining
     bytes.  So the time is proportional to the key's length times the length of the longest section.
     """
-    pieces = [b""]  # regular expressions of the pieces between the stars
+    if len(pattern) <= MAX_CACHED_BYTES:
+        return _cached(pattern)
+    compiled = _compile(pattern)
+    re.purge()  # Python's own cache limits only the number of its expressions
+    return compiled
+
+
+def _compile(pattern: bytes) -> Matcher:
+    pieces = [bytearray()]  # regular expressions of the pieces between the stars
     position = 0
     while position < len(pattern):
         char = pattern[position : position + 1]
         position += 1
         if char == b"*":
-            pieces.append(b"")
+            pieces.append(bytearray())
         elif char == b"?":
             pieces[-1] += b"."
         elif char == b"[":
@@ -37,7 +49,10 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
         last = middle.pop()
         stars = b"".join(b"(?>.*?" + piece + b")" for piece in middle if piece)
         head += stars + b".*" + last
-    return re.compile(head, re.DOTALL).fullmatch
+    return re.compile(bytes(head), re.DOTALL).fullmatch
+
+
+_cached = lru_cache(256)(_compile)
 
 
 def _class(pattern: bytes, position: int) -> tuple[bytes, int]:
@@ -49,7 +64,7 @@ def _class(pattern: bytes, position: int) -> tuple[bytes, int]:
     """
     negated = pattern[position : position + 1] == b"^"
     position += negated
-    members = b""
+    members = bytearray()
     while position < len(pattern) and pattern[position : position + 1] != b"]":
         if pattern[position : position + 1] == b"\\" and position + 1 < len(pattern):
             position += 1

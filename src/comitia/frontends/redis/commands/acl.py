@@ -79,8 +79,9 @@ def setuser(connection: ClientState, args: Args) -> Action:
     except CommandError as refusal:
         return refusal.failure
     last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
+    in_force = {rule for each in user.each for rule in each.commands}
     for service in (name.decode() for name, sign in last.items() if sign == b"+@"):
-        kept = user.everything or user.uses(service)
+        kept = user.everything or b"+@" + service.encode() in in_force
         if service.partition(":")[0] in access.services and not kept:
             return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
     if (user.everything or user.uses("zookeeper")) and connection.server.allows(3):

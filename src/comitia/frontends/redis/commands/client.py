@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 
 from comitia.frontends.redis.actions import NO_REPLY, Action
@@ -88,16 +89,15 @@ def hello(connection: ClientState, args: Args) -> Action:
         version = integer(args[1], number)
         if version not in (2, 3):
             return Failure("NOPROTO unsupported protocol version")
-    rest = list(args[2:])
+    rest = deque(args[2:])
     name: bytes | None = None
     who: list[bytes] = []
     while rest:
-        option = rest.pop(0)
+        option = rest.popleft()
         if option.upper() == b"AUTH" and len(rest) >= 2:
-            who = rest[:2]
-            del rest[:2]
+            who = [rest.popleft(), rest.popleft()]
         elif option.upper() == b"SETNAME" and rest:
-            name = rest.pop(0)
+            name = rest.popleft()
         else:
             return Failure(f"ERR Syntax error in HELLO option '{text_of(option)}'")
     if who:

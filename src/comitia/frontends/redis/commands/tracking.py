@@ -5,8 +5,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections import deque
 from collections.abc import Sequence
-from itertools import combinations
 
 from comitia.frontends.redis.actions import Action
 from comitia.frontends.redis.client_cache import TrackingOptions
@@ -41,17 +42,18 @@ commands.help("CLIENT", since="5.0.0")
 
 def _options(connection: ClientState, args: Args) -> TrackingOptions:
     """Parse the options of CLIENT TRACKING that follow ON or OFF."""
-    options, rest = TrackingOptions(), list(args)
+    options, rest = TrackingOptions(), deque(args)
+    prefixes = []
     while rest:
-        match rest.pop(0).upper():
+        match rest.popleft().upper():
             case b"REDIRECT" if rest:
                 if options.redirect:
                     raise CommandError(_ONE)
-                options.redirect = integer(rest.pop(0))
+                options.redirect = integer(rest.popleft())
                 if options.redirect not in connection.server.connections:
                     raise CommandError(_NOBODY)
             case b"PREFIX" if rest:
-                options.prefixes += (rest.pop(0),)
+                prefixes.append(rest.popleft())
             case b"BCAST":
                 options.bcast = True
             case b"OPTIN":
@@ -62,6 +64,7 @@ def _options(connection: ClientState, args: Args) -> TrackingOptions:
                 options.noloop = True
             case _:
                 raise CommandError(SYNTAX_ERROR)
+    options.prefixes = tuple(prefixes)
     return options
 
 
@@ -74,14 +77,33 @@ def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None
         "ERR Prefix '{}' overlaps with {} prefix '{}'. "
         "Prefixes for a single client must not overlap."
     )
+    known = sorted(known)
     for new in prefixes:
-        for old in sorted(known):
-            if new.startswith(old) or old.startswith(new):
+        at = bisect_left(known, new)
+        # Only the empty prefix may overlap other known ones, so no other lies beyond a neighbour.
+        for old in (*known[:1], *known[max(at - 1, 0) : at + 1]):
+            if _overlap(new, old):
                 raise CommandError(Failure(text.format(text_of(new), "an existing", text_of(old))))
-    for one, other in combinations(prefixes, 2):
-        if one.startswith(other) or other.startswith(one):
-            found = text.format(text_of(one), "another provided", text_of(other))
-            raise CommandError(Failure(found))
+    overlapping = _overlapping(prefixes)
+    if found := [each for each in prefixes if each in overlapping]:
+        one, other = found[0], next(each for each in found[1:] if _overlap(found[0], each))
+        raise CommandError(Failure(text.format(text_of(one), "another provided", text_of(other))))
+
+
+def _overlap(one: bytes, other: bytes) -> bool:
+    return one.startswith(other) or other.startswith(one)
+
+
+def _overlapping(prefixes: Sequence[bytes]) -> set[bytes]:
+    """Return those of `prefixes` that overlap another, without comparing all pairs."""
+    found: set[bytes] = set()
+    shortest: bytes | None = None
+    for prefix in sorted(prefixes):  # each directly precedes all that begin with it
+        if shortest is not None and prefix.startswith(shortest):
+            found |= {shortest, prefix}
+        else:
+            shortest = prefix
+    return found
 
 
 @commands.command(

@@ -15,6 +15,8 @@ from comitia.machines.reply import Failure, Reply
 commands = CommandTable()
 Args = Sequence[bytes]
 
+_LONGEST_OPERATION = 4  # SET type offset value
+
 _NO_OFFSET = Failure("ERR bit offset is not an integer or out of range")
 _NO_BIT = Failure("ERR bit is not an integer or out of range")
 _ONE_OR_ZERO = Failure("ERR The bit argument must be 1 or 0.")
@@ -238,20 +240,20 @@ class BitfieldOperation:
 def _steps(args: Args) -> list[BitfieldOperation]:
     steps = []
     overflow = b"WRAP"
-    rest = args
-    while rest:
+    at = 0
+    while rest := args[at : at + _LONGEST_OPERATION]:
         name = rest[0].upper()
         if name == b"OVERFLOW" and len(rest) > 1:
             overflow = rest[1].upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):
                 raise CommandError(_NO_OVERFLOW)
-            rest = rest[2:]
+            at += 2
             continue
         count = {b"GET": 3, b"SET": 4, b"INCRBY": 4}.get(name, 0)
         if not count or len(rest) < count:
             raise CommandError(SYNTAX_ERROR)
         steps.append(BitfieldOperation(name, rest[1:count], overflow))
-        rest = rest[count:]
+        at += count
     return steps
 
 

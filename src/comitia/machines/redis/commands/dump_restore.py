@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import (
@@ -39,20 +40,20 @@ _BAD_FREQ = Failure("ERR Invalid FREQ value, must be >= 0 and <= 255")
 def options_of(args: Args) -> tuple[bool, bool]:
     """Parse the options of RESTORE; return whether REPLACE and ABSTTL are set."""
     replace = absolute = idle = frequent = False
-    options = [*args[4:]]
+    options = deque(args[4:])
     while options:
-        match options.pop(0).upper():
+        match options.popleft().upper():
             case b"REPLACE":
                 replace = True
             case b"ABSTTL":
                 absolute = True
             case b"IDLETIME" if options and not frequent:
                 idle = True
-                if integer(options.pop(0)) < 0:
+                if integer(options.popleft()) < 0:
                     raise CommandError(_BAD_IDLETIME)
             case b"FREQ" if options and not idle:
                 frequent = True
-                if not 0 <= integer(options.pop(0)) <= 255:
+                if not 0 <= integer(options.popleft()) <= 255:
                     raise CommandError(_BAD_FREQ)
             case _:
                 raise CommandError(SYNTAX_ERROR)

@@ -30,6 +30,8 @@ from comitia.machines.reply import NULL_ARRAY, Decimal, Failure, Reply
 commands = CommandTable()
 Args = Sequence[bytes]
 
+_LONGEST_OPTION = 4  # BYBOX width height unit
+
 _METERS = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 
 _NO_UNIT = Failure("ERR unsupported unit provided. please use M, KM, FT, MI")
@@ -208,23 +210,23 @@ class GeoSearch:
 
     def radius_options(self, args: Args, *, stores: bool) -> None:
         """Parse the options of GEORADIUS; STORE and STOREDIST are accepted only with `stores`."""
-        rest = args
-        while rest:
+        at = 0
+        while rest := args[at : at + _LONGEST_OPTION]:
             used = self._option(rest)
             if not used:
                 if not stores or len(rest) < 2 or rest[0].upper() not in (b"STORE", b"STOREDIST"):
                     raise CommandError(SYNTAX_ERROR)
                 self._target, self._distances = rest[1], rest[0].upper() == b"STOREDIST"
                 used = 2
-            rest = rest[used:]
+            at += used
         if self._target is not None and self._shown:
             raise CommandError(_incompatible("STORE option in GEORADIUS"))
 
     def search_options(self, args: Args, name: str) -> None:
         """Parse the options of GEOSEARCH or GEOSEARCHSTORE from `args` into this search."""
         where = how = b""  # the options for the center and the shape
-        rest = args
-        while rest:
+        at = 0
+        while rest := args[at : at + _LONGEST_OPTION]:
             option = rest[0].upper()
             used = self._option(rest)
             if used:
@@ -245,7 +247,7 @@ class GeoSearch:
                     self.within_box(rest[1:])
             else:
                 raise CommandError(SYNTAX_ERROR)
-            rest = rest[used:]
+            at += used
         if self._target is not None and self._shown:
             raise CommandError(_incompatible("GEOSEARCHSTORE"))
         for given, options in ((where, "FROMMEMBER or FROMLONLAT"), (how, "BYRADIUS and BYBOX")):

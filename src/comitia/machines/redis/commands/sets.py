@@ -285,10 +285,8 @@ def sintercard(db: Keyspace, args: Args) -> Reply:
     if count > len(args) - 2:
         return _TOO_FEW
     limit = 0
-    rest = args[2 + count :]
-    while rest:
-        if rest[0].upper() != b"LIMIT" or len(rest) == 1:
+    for at in range(2 + count, len(args), 2):
+        if args[at].upper() != b"LIMIT" or at + 1 == len(args):
             raise CommandError(SYNTAX_ERROR)
-        limit = at_least(0, rest[1], _NO_LIMIT)
-        rest = rest[2:]
+        limit = at_least(0, args[at + 1], _NO_LIMIT)
     return sum(1 for _ in islice(_common(_sources(db, args[2 : 2 + count])), limit or None))

@@ -24,6 +24,8 @@ from comitia.machines.sliced_work import sorted_in_runs
 commands = CommandTable()
 Args = Sequence[bytes]
 
+_LONGEST_OPTION = 3  # LIMIT offset count
+
 _NO_NUMBERS = Failure("ERR One or more scores can't be converted into double")
 
 
@@ -70,8 +72,8 @@ class SortOptions:
         self._by: bytes | None = None
         self._get: list[bytes] = []
         self.target: bytes | None = None
-        rest = args
-        while rest:
+        at = 0
+        while rest := args[at : at + _LONGEST_OPTION]:
             used = 1
             match rest[0].upper():
                 case b"ASC":
@@ -91,7 +93,7 @@ class SortOptions:
                     used = 2
                 case _:
                     raise CommandError(SYNTAX_ERROR)
-            rest = rest[used:]
+            at += used
 
     def pattern_keys(self, value: Value | None) -> Iterator[bytes]:
         """Yield the keys that sorting `value` reads, except those that depend on the order."""

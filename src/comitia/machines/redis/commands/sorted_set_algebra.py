@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from math import isnan
@@ -96,24 +97,20 @@ class CombineOptions:
         self.aggregate: Aggregate = _sum
         self.with_scores = False
         self.limit = 0
-        rest = args[1 + count :]
+        rest = deque(args[1 + count :])
         while rest:
-            option = rest[0].upper()
+            option = rest.popleft().upper()
             if option not in known:
                 raise CommandError(SYNTAX_ERROR)
-            if option == b"WEIGHTS" and len(rest) > count:
-                for source, weight in zip(self.sources, rest[1:], strict=False):
-                    source.weight = double(weight, _NO_WEIGHT)
-                rest = rest[1 + count :]
-            elif option == b"AGGREGATE" and len(rest) > 1 and rest[1].upper() in _AGGREGATES:
-                self.aggregate = _AGGREGATES[rest[1].upper()]
-                rest = rest[2:]
-            elif option == b"LIMIT" and len(rest) > 1:
-                self.limit = at_least(0, rest[1], _NO_LIMIT)
-                rest = rest[2:]
+            if option == b"WEIGHTS" and len(rest) >= count:
+                for source in self.sources:
+                    source.weight = double(rest.popleft(), _NO_WEIGHT)
+            elif option == b"AGGREGATE" and rest and rest[0].upper() in _AGGREGATES:
+                self.aggregate = _AGGREGATES[rest.popleft().upper()]
+            elif option == b"LIMIT" and rest:
+                self.limit = at_least(0, rest.popleft(), _NO_LIMIT)
             elif option == b"WITHSCORES":
                 self.with_scores = True
-                rest = rest[1:]
             else:
                 raise CommandError(SYNTAX_ERROR)
 
