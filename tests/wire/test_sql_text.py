@@ -24,6 +24,11 @@ def test_a_statement_ends_at_the_first_semicolon_that_completes_it() -> None:
             assert not any(sqlite3.complete_statement(each[:end]) for end in ends), script
 
 
+def test_a_comment_does_not_reach_to_the_end_of_a_later_one() -> None:
+    parts = ["CREATE /* a */ TABLE t (a)", "DROP /* b */ TRIGGER g", "SELECT 1"]
+    assert split(";".join(parts)) == parts
+
+
 def test_comments_and_quotes_hide_keywords() -> None:
     assert keyword("-- delete\n/* drop */ ;Select 1") == "SELECT"
     assert split(" ; -- nothing") == []

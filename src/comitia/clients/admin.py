@@ -29,7 +29,8 @@ ANSWER_BYTES, REASON_BYTES = 64 << 20, 1 << 16
 TIMEOUT_S = 20.0
 STATUS_TIMEOUT_S = 3.0
 """The default timeout of a status request."""
-_ADDRESS_WITH_RELAYS = re.compile(r"(.*?)((?:/relay/n\d+)*)", re.DOTALL)
+_ADDRESS_WITH_RELAYS = re.compile(r"((?:(?>(?:/relay/n\d+)*).)*)(.*)", re.DOTALL)
+"""Splits off the relays that no other character follows."""
 _PEER_ADDRESS = re.compile(r"([^/]*)/n(\d{1,10})")
 
 

@@ -341,7 +341,7 @@ def _line_number(text: str, name: str) -> int:
     """Return the number of the line that sets `name` in the TOML `text`; 1 if there is no such
     line.
     """
-    assignment = re.compile(rf"""\s*\[?\s*["']?{re.escape(name)}["']?\s*[].=]""")
+    assignment = re.compile(rf"""\s*+\[?\s*["']?{re.escape(name)}["']?\s*[].=]""")
     return next((n for n, line in enumerate(text.splitlines(), 1) if assignment.match(line)), 1)
 
 

@@ -16,7 +16,8 @@ from comitia.history.operation import HistoryError, freeze
 _TOKEN = re.compile(
     r"""[\s,\ufeff]*
       ( [^\s,()\[\]{}";\#\\^] [^\s,()\[\]{}";]* | [()\[\]{}] | \#\{ | \#_ | \^ | ;[^\n]*
-      | \#?"(?:[^"\\]|\\.)*" | \\(?:\w+|.) | \#[:\#]?[\w.\-/]+ | \S )""",
+      | \#?"(?:[^"\\]|\\.)*" | \\(?:\w+|.) | \#[:\#]?[\w.\-/]+ | \S )
+      | \s+  # the end of the text, where a search would begin again at each space""",
     re.VERBOSE | re.DOTALL,
 )
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
@@ -68,6 +69,8 @@ def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
             opened, inside = token, []
             streams = depth == len(stack) == 1 and token in _SEQUENCES
             continue
+        elif token is None:
+            break
         elif token in ")]}":
             if _CLOSE.get(opened) != token:
                 raise HistoryError(f"line {line_of(text, found.end())}: unexpected {token}")

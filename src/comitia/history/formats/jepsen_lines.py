@@ -15,9 +15,10 @@ from comitia.history.formats.edn import TruncatedError, line_of
 from comitia.history.operation import HistoryError
 
 _EVENT = r"(?P<process>:?[\w.\-]+)[ \t]+:(?P<type>invoke|ok|fail|info)[ \t]+:(?P<f>\S+)"
-_VALUE = r"(?:[ \t]+(?P<value>[^\n]*))?$"
+_VALUE = r"(?:[ \t]++(?P<value>[^\n]*))?$"
+_LOGGER = r"(?<![\w.])(?>[\w.]*?\bjepsen\.[\w.]+)"
 _LOGGED = re.compile(
-    rf"^[^\n]*?\bjepsen\.[\w.]+[ \t]*[-:]?[ \t]+{_EVENT}{_VALUE}",
+    rf"^[^\n]*?{_LOGGER}(?:[ \t]*[-:])?[ \t]+{_EVENT}{_VALUE}",
     re.MULTILINE,
 )
 _PLAIN = re.compile(_EVENT + _VALUE)
@@ -41,7 +42,7 @@ def _log(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
 
 
 def _history_txt(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
-    position, told_error = 0, False
+    position, end, told_error = 0, len(text.rstrip()), False
     for line in text.split("\n"):
         start, position = position, position + len(line) + 1
         if not line.strip():
@@ -50,7 +51,7 @@ def _history_txt(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
         if found is not None:
             told_error = "\t" in (found["value"] or "")
             yield start + len(line), _event(text, start, found)
-        elif position >= len(text.rstrip()):
+        elif position >= end:
             raise TruncatedError("the last line is no event")
         elif not told_error:  # an error message may take several lines
             raise HistoryError(f"line {line_of(text, start)}: no event: {line[:40]!r}")

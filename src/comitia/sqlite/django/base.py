@@ -22,7 +22,7 @@ from comitia.sqlite.values import Parameters
 
 MIGRATION_IDLE_S: Final = 600.0
 """How long a migration may compute between two statements."""
-_NAMED_PLACEHOLDER: Final = re.compile(r"%%|%\(([^)]*)\)s")
+_NAMED_PLACEHOLDER: Final = re.compile(r"%%|%\((?:([^)]*)\)s|[^)]*)")
 _EMBEDDED: Final = (
     "name", "members", "node", "peer", "advertise", "http", "tls", "unprotected",
     "initial_cluster_state",

@@ -155,5 +155,5 @@ def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
 
 
 def _without_comments(line: str) -> str:
-    """Return `line` without comments."""
-    return re.sub(r"\\\*.*|\(\*.*?\*\)", "", line).strip()
+    """Return `line` without the comments that end in it."""
+    return re.sub(r"\\\*.*|\(\*.*?\*\)|(\(\*.*?)(?=\\\*|\n|$)", r"\1", line).strip()

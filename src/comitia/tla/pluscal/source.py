@@ -17,10 +17,10 @@ LIKE_ALGORITHM = re.compile(
 )
 """The beginning of an algorithm, also with a misspelt keyword."""
 END_ALGORITHM = re.compile(r"\bend\s+algorithm\b")
-OPTIONS = re.compile(r"PlusCal\s+options\s*\(([^)]*)\)")
+OPTIONS = re.compile(r"PlusCal\s+options\s*\(([^)]*)(?P<closed>\))?")
 BEGIN = re.compile(r"^[ \t]*\\\*+[ \t]*BEGIN[ \t]+TRANSLATION.*\n", re.M)
 END = re.compile(r"^[ \t]*\\\*+[ \t]*END[ \t]+TRANSLATION.*\n?", re.M)
-OUTSIDE = re.compile(r'\(\*|\\\*.*|"(?:\\.|[^"\\\n])*"|====+|-{4,}[ \t]*MODULE\b')
+OUTSIDE = re.compile(r'\(\*|\\\*.*|"(?:\\.|[^"\\\n])*"?|====+|(?<!-)-{4,}[ \t]*MODULE\b')
 INSIDE = re.compile(r"\(\*|\*\)")
 TO_DISABLE = "to leave an algorithm out, remove the dashes before the word algorithm"
 FAIRNESS = ("wf", "sf", "wfNext", "nof")
@@ -67,7 +67,7 @@ class AlgorithmSource:
         """Parse the PlusCal options in the file.  Raises SpecError."""
         found = Options()
         written = OPTIONS.search(self.text)
-        words = iter(re.findall(r"\w[\w.]*", written[1]) if written else ())
+        words = iter(re.findall(r"\w[\w.]*", written[1]) if written and written["closed"] else ())
         for word in words:
             assert written is not None
             if word in FAIRNESS and found.fairness in ("", word):

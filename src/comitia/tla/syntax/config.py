@@ -101,11 +101,10 @@ def read_config(text: str, file: str) -> Config:
 class _ConfigParser:
     def __init__(self, text: str, file: str) -> None:
         self.words: list[tuple[str, Place]] = []
-        at, file_ = 0, file
+        at, line, line_start = 0, 1, 0
         while at < len(text):
             found = WORD.match(text, at)
-            line = text.count("\n", 0, at) + 1
-            place = Place(file_, line, at - text.rfind("\n", 0, at))
+            place = Place(file, line, at - line_start + 1)
             if found is None and text.startswith(("<<", "|->", "(", ":>", ".."), at):
                 raise SpecError(
                     "a configuration holds only numbers, strings, model values and sets of them: "
@@ -126,6 +125,8 @@ class _ConfigParser:
                 self.words.append((found["word"], place))
             elif found["operator"]:
                 self.words.append((SYNONYMS.get(found["operator"], found["operator"]), place))
+            if breaks := text.count("\n", found.start(), at):
+                line, line_start = line + breaks, text.rfind("\n", 0, at) + 1
         self.at = 0
         self.seen: set[str] = set()
 

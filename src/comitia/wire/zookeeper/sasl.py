@@ -16,7 +16,7 @@ from typing import Final
 REALM: Final = b"zk-sasl-md5"
 MAX_RESPONSE: Final = 4096
 
-_DIRECTIVE: Final = re.compile(rb'([\w-]+)=(?:"((?:[^"\\]|\\.)*)"|([^,\s]*))')
+_DIRECTIVE: Final = re.compile(rb'(?<![\w-])([\w-]+)=(?:"((?:[^"\\]|\\.)*)"|([^,\s]*))')
 
 
 def _hex(*parts: bytes) -> bytes:
