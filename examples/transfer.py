@@ -39,6 +39,7 @@ class Bank:
             file.flush()
             os.fsync(file.fileno())
         making.rename(self.file)
+        sync_directory(self.file.parent)
 
     async def prepare(self, name: str, part: bytes) -> bool:
         """Can this much be paid, or taken in?"""
@@ -66,6 +67,15 @@ class Bank:
         tell(f"aborted {name}: balance {self.balance}")
 
 
+def sync_directory(directory: Path) -> None:
+    """Make the names in `directory` durable; the sync of a file covers only its content."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def tell(text: str) -> None:
     """Print at once."""
     print(text, flush=True)
@@ -82,7 +92,10 @@ async def main() -> None:
     parser.add_argument("--patience-ms", type=int, default=1000, help="how long votes may take")
     options = parser.parse_args()
     directory = options.data / f"bank{options.node}"
+    missing = [each for each in (directory, *directory.parents) if not each.exists()]
     directory.mkdir(parents=True, exist_ok=True)
+    for each in missing:
+        sync_directory(each.parent)
     members = dict(enumerate(options.members.split(","), 1))
     bank = Bank(directory / "accounts.json", options.approval)
     patience_ms = options.patience_ms, 2 * options.patience_ms
