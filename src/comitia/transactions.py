@@ -18,8 +18,12 @@ coordinator is down.  In both cases all parts have the same outcome.
 
 A resource manager that answers `prepare` with True has made its part durable: it can commit the
 part even after a restart, and keeps it until it learns the outcome.  `commit` and `abort` must be
-idempotent: they are retried until they do not raise, and may be called again after a restart.
-`abort` may also be called for a part whose `prepare` never finished.
+durable when they return.  They must also be idempotent: they are retried until they do not raise,
+and may be called again after a restart.  `abort` may also be called for a part whose `prepare`
+never finished.
+
+A process that returns with an empty or an older directory has forgotten its votes.  The others
+refuse it, and it stops with `OutdatedDisk`.
 
 With the Consus protocol, every process is a data centre that holds all data.  A transaction needs a
 majority of the data centres to commit:
@@ -37,7 +41,6 @@ import asyncio
 import contextlib
 import itertools
 import logging
-import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Protocol
@@ -47,9 +50,11 @@ from comitia.errors import Error
 from comitia.kernel import Request
 from comitia.node.config import Config, ConfigError
 from comitia.node.listen_addresses import listening_socket
+from comitia.node.storage.fixed_members import FixedMembersGate
+from comitia.node.storage.identity import OutdatedDisk as OutdatedDisk
 from comitia.protocols.commit import CONSUS, TRANSACTIONS
 from comitia.protocols.commit.consus.messages import Look, Transact
-from comitia.protocols.commit.consus.state import CONFLICT
+from comitia.protocols.commit.consus.state import CONFLICT, State
 from comitia.protocols.commit.messages import (
     COMMITTED,
     Attend,
@@ -59,6 +64,8 @@ from comitia.protocols.commit.messages import (
     Task,
     Willing,
 )
+from comitia.protocols.commit.role_instances import ENDS, RESOURCE
+from comitia.protocols.commit.transactions import Transactions
 from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.member_application import MemberApplication
 
@@ -67,7 +74,7 @@ PART_BYTES = 16 << 20
 RECORD_BYTES = 256 << 10
 """The most bytes of keys and values in a transaction of Consus, whose messages all carry them."""
 RETRY_S = 0.5
-"""The pause before a resource manager's `commit` or `abort` is retried after an exception."""
+"""The pause before a resource manager's `commit` or `abort` is retried, or an export."""
 
 log = logging.getLogger("comitia.transactions")
 
@@ -86,10 +93,10 @@ class ResourceManager(Protocol):
         """
 
     async def commit(self, name: str) -> None:
-        """Apply this process's share of the transaction `name`, which has been committed."""
+        """Durably apply this process's share of the committed transaction `name`."""
 
     async def abort(self, name: str) -> None:
-        """Roll back this process's share of the transaction `name`, which has been aborted."""
+        """Durably roll back this process's share of the aborted transaction `name`."""
 
 
 class NotCommitted(Error):
@@ -103,7 +110,7 @@ class NotCommitted(Error):
 class NotBegun(NotCommitted):
     """The transaction did not start.
 
-    Either the disk is full, or this process already coordinates too many unfinished transactions.
+    This process has stopped, has a full disk, or coordinates too many unfinished transactions.
     """
 
 
@@ -147,9 +154,8 @@ class TransactionProcess(MemberApplication):
             options={name: _checked(name, value) for name, value in options.items()},
         )
         with contextlib.ExitStack() as opened:
-            self._listen: socket.socket = opened.enter_context(
-                listening_socket("members", members[node])
-            )
+            self._listen = listening_socket("members", members[node])
+            opened.callback(self._listen.close)
             try:
                 self._member = ClusterMember(
                     config, protocol, self, MemberKind(operated=False, fixed_members=True)
@@ -160,6 +166,8 @@ class TransactionProcess(MemberApplication):
                 raise
             opened.pop_all()
         self.host = self._member.host
+        assert isinstance(self.host.links.gate, FixedMembersGate)
+        self._gate = self.host.links.gate
         self._tokens = itertools.count(1)
         self._awaited: dict[int, asyncio.Future[Any]] = {}
         self._requests: list[Request] = []  # for the next turn
@@ -168,7 +176,8 @@ class TransactionProcess(MemberApplication):
     async def start(self) -> None:
         """Recover the state in the data directory, and connect to the other processes.
 
-        Raises what `Host.start` raises, after it has released the port and the directory.
+        Raises OutdatedDisk if one of them knows that this directory is not the latest, and whatever
+        else `Host.start` raises.  The port and the directory are then released.
         """
         try:
             await self._member.start(self._listen)
@@ -196,6 +205,8 @@ class TransactionProcess(MemberApplication):
         """Submit `request` and return the node's answer.  Raises NotBegun or NotCommitted."""
         if self._closed:
             raise NotBegun("the process has stopped")
+        if self.host.failure.done():
+            raise NotBegun(f"the process has stopped: {self.host.failure.exception()}")
         answer = self._awaited[request.token] = asyncio.get_running_loop().create_future()
         try:
             self._submit(request)
@@ -217,6 +228,10 @@ class TransactionProcess(MemberApplication):
         self.host.wake()
 
     # The host's side: see `Application`.
+
+    def application_message(self, src: int, payload: bytes) -> None:
+        """Record how far the log of `src` has grown; processes send nothing else this way."""
+        self._gate.on_announcement(src, payload)
 
     def requests(self) -> list[Request]:
         """Return and clear the queued requests; the host passes them to the protocol node."""
@@ -300,6 +315,27 @@ class Participant(TransactionProcess):
         finally:
             self._on_begin.pop(start.token, None)
 
+    def outcomes(self) -> dict[str, bool | None]:
+        """Return the transactions that this process still keeps, by name: True for a committed one,
+        False for an aborted one, and None if it does not know the outcome yet.
+
+        A process keeps a transaction at least until it is aborted, or all owners have committed.
+        """
+        found: dict[str, bool | None] = {}
+        for (coordinator, number, _), kept in self._node.kept.items():
+            if found.get(name := f"{coordinator}.{number}") is None:
+                found[name] = kept.state == COMMITTED if kept.state in ENDS else None
+        return found
+
+    @property
+    def _node(self) -> Transactions:
+        assert isinstance(self.host.node, Transactions)
+        return self.host.node
+
+    def _involves_others(self, task: Task) -> bool:
+        about = self._node.kept[task.coordinator, task.number, RESOURCE].about
+        return {about.coordinator, *about.managers, *about.acceptors} != {self.host.id}
+
     def _submit(self, request: Request) -> None:
         super()._submit(request)
         if isinstance(request, Start) and request.token in self._on_begin:
@@ -308,6 +344,14 @@ class Participant(TransactionProcess):
     async def _run_task(self, task: Task, before: asyncio.Task[None] | None) -> None:
         if before is not None:  # an abort may arrive while `prepare` still runs
             await asyncio.wait([before])
+        # With an outdated directory, this process would abort a part whose vote it has forgotten,
+        # or use a name twice.  Only a commit is right in every copy of the log that has it.
+        if (
+            not self._gate.confirmed.is_set()
+            and task.do != "commit"
+            and self._involves_others(task)
+        ):
+            await self._gate.confirmed.wait()
         name = f"{task.coordinator}.{task.number}"
         if task.do == "prepare":
             willing = False
@@ -409,6 +453,20 @@ class DataCentre(TransactionProcess):
     def begin(self) -> Transaction:
         """Return a new transaction.  It holds no locks before `commit`, so it may be abandoned."""
         return Transaction(self._answer_to, self._tokens)
+
+    async def export(self) -> dict[bytes, bytes]:
+        """Wait until no transaction is undecided here, and return this centre's copy of all data.
+
+        The copy may lag, as `get` does.  Raises NotCommitted.
+        """
+        node = self.host.node
+        assert isinstance(node, State)
+        while True:
+            data, is_idle = node.data, not node.open
+            await self._answer_to(Look(next(self._tokens), b""))  # `data` is then on disk
+            if is_idle:
+                return {key: value for key, (_, value) in data.items() if value is not None}
+            await asyncio.sleep(RETRY_S)
 
 
 class Transaction:

@@ -361,6 +361,10 @@ class Admission:
             self._remember(joined)
         return bool(joined)
 
+    def note_disk(self, peer: NodeId, disk: Disk) -> None:
+        """Remember what the admitted member `peer` says of its disk between two introductions."""
+        self._remember([(peer, disk)])
+
     def outdated(self, intro: Introduction) -> None:
         """Record that this member's disk is an outdated copy, as a peer's handshake has shown.
 
@@ -368,7 +372,10 @@ class Admission:
         rely on a list of this member's process starts, which keeps only the last
         `MAX_INCARNATIONS`.
         """
-        newer = dict(intro.known)[self.id]
+        self.note_outdated(dict(intro.known)[self.id])
+
+    def note_outdated(self, newer: Disk) -> None:
+        """Record that this member's disk is an outdated copy of `newer`."""
         known = {**dict(self.identity.known), self.id: newer}
         self.identity = replace(self.identity, known=tuple(sorted(known.items(), key=_number)))
 

@@ -18,6 +18,7 @@ from comitia.node.member_settings import MemberSettings
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.file_modes import close_to_others
+from comitia.node.storage.fixed_members import FixedMembersGate
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.node_id_change import forget_old_number
 from comitia.node.storage.wal import SEGMENT_BYTES
@@ -44,6 +45,7 @@ def assemble(
     settings: MemberSettings | None = None,
     options: HostOptions | None = None,
     may_bootstrap: bool = True,
+    fixed_members: bool = False,
 ) -> Host:
     """Build the `Host` that runs `node`, with its data in `directory`.
 
@@ -51,7 +53,8 @@ def assemble(
     are given, members check each other's disk identities, to detect lost or outdated disks.
     `credentials` are those, if any, with which members authenticate each other by TLS.
     `segment_bytes` is the size of each file of the write-ahead log.  `settings` are compared with
-    those of each peer.  Without `may_bootstrap`, an empty disk never begins a cluster.
+    those of each peer.  Without `may_bootstrap`, an empty disk never begins a cluster.  With
+    `fixed_members`, the founders start without waiting for each other.
 
     Raises DirectoryLocked, AddressBookError, SnapshotError, LawBroken, OSError.
     """
@@ -69,8 +72,10 @@ def assemble(
             learned = [entry for entry in entries if entry.id not in founders]  # from survivors
         book = AddressBook(directory / datadir.ADDRESS_BOOK, addresses)
         book.merge(learned)
-        gate = None
-        if founders is not None:
+        gate: AdmissionGate | None = None
+        if founders is not None and fixed_members:
+            gate = FixedMembersGate(directory, identity, founders)
+        elif founders is not None:
             signed = credentials is not None and credentials.byzantine
             max_faulty = (
                 protocol.byzantine.max_faulty(len(founders))

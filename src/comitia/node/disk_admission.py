@@ -7,6 +7,7 @@ copies of different ages, and `tombstones.py` members that the address book wron
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
@@ -16,12 +17,17 @@ from comitia.node import restored_names
 from comitia.node.local_node import NodeControl
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.fixed_members import FixedMembersGate
 from comitia.node.storage.identity import OutdatedDisk
 from comitia.node.tls.keyring import Keyring
 from comitia.node.tombstones import TombstoneRepair
+from comitia.node.transport import frames
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
 from comitia.system.logging import Logger
+
+FIRST_ANSWERS_S, POLL_S = 1.0, 0.005
+"""How long the start of a fixed member waits for silent peers, and how often it checks."""
 
 log = Logger("comitia.host")
 
@@ -59,6 +65,9 @@ class DiskAdmission:
     ) -> None:
         """`catch_up` waits until this member has applied all that the cluster has decided."""
         self._owner, self._storage, self._links, self._gate = owner, storage, links, links.gate
+        self._fixed = links.gate if isinstance(links.gate, FixedMembersGate) else None
+        self.announces_marks = self._fixed is not None
+        """Whether the host must call `announce_mark` before it releases outputs."""
         self._tombstones = TombstoneRepair(
             links.book, owner.is_member, lambda: owner.view.leader == owner.id, catch_up
         )
@@ -96,12 +105,36 @@ class DiskAdmission:
             self._skew = DiskSkewDetector.for_node(owner.protocol, node, dict(gate.disks_at_start))
 
     async def wait(self) -> None:
-        """Wait until the peers have admitted this disk."""
+        """Wait until the peers have admitted this disk.  Raises OutdatedDisk."""
         if (gate := self._gate) is None:
             return
         if gate.waiting is not None:
             log.info("waiting", node=self._owner.id, reason=gate.waiting)
         await gate.admitted.wait()
+        if self._fixed is not None:
+            await self._await_first_answers(self._fixed.peers)
+
+    async def _await_first_answers(self, peers: list[NodeId]) -> None:
+        """Let each running peer object before the node acts; some may know less than others."""
+        failure = self._owner.failure
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_ANSWERS_S):
+                while not (failure.done() or all(map(self._links.has_tried, peers))):
+                    await asyncio.sleep(POLL_S)
+        if failure.done():
+            failure.result()
+
+    def announce_mark(self) -> None:
+        """Tell the peers of a fixed member if its log has grown."""
+        assert self._fixed is not None
+        if (payload := self._fixed.announcement(self._storage.mark)) is not None:
+            for peer in self._links.connected:  # a version without admission ignores this frame
+                self._links.send(peer, frames.APPLICATION, payload)
+
+    def on_refused(self, reason: str) -> None:
+        """Handle a peer's refusal of this member's handshake."""
+        if self._fixed is not None:
+            self._fixed.on_refused(reason)
 
     def close(self) -> None:
         """End the repair of tombstones."""

@@ -397,6 +397,7 @@ class Host(Delivery):
         self.wake()
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
+        self.admission.on_refused(reason)
         if self._level_hold is not None:
             self._level_hold.check_refusal(peer, reason)
 
@@ -575,6 +576,8 @@ class Host(Delivery):
         try:
             if self._recorder is not None:
                 self._recorder.record_release()
+            if self.admission.announces_marks:
+                self.admission.announce_mark()
             turn.release()
             if self._unreleased_turns and self._unreleased_turns[0] is turn:
                 self._unreleased_turns.popleft()

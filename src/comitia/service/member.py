@@ -58,7 +58,7 @@ class MemberKind:
     """
     fixed_members: bool = False
     """Whether the members and their addresses never change.  Each member then starts by itself,
-    without a common bootstrap, and does not check the identity of the others' data.
+    without a common bootstrap: see `comitia.node.storage.fixed_members`.
     """
     segment_bytes: int = SEGMENT_BYTES
     """The size of each file of the log."""
@@ -253,12 +253,13 @@ def _build_host(
         data,
         addresses,
         application,
-        None if kind.fixed_members else config.initial_members(),
+        config.initial_members(),
         ring or certificates,
         kind.segment_bytes,
         settings,
         dataclasses.replace(kind.host, certificates=certificates, recorder=recorder),
         may_bootstrap=config.initial_cluster_state == "new",
+        fixed_members=kind.fixed_members,
     )
     record_object(config)
     if not kind.fixed_members:

@@ -242,6 +242,10 @@ class PeerLinks:
         identity = self.gate.admission.identity
         return identity.cluster.hex() if identity.settled else ""
 
+    def has_tried(self, peer: NodeId) -> bool:
+        """Return whether `peer` has answered this node's handshake, or could not be reached."""
+        return peer in self.connected or peer in self.refusals or peer in self._failed_dials
+
     def refuses_relays(self, peer: NodeId) -> bool:
         """Return whether `peer` is known to take no operators' requests on its peer port."""
         outbound = self._outbound.get(peer)
