@@ -22,7 +22,7 @@ Progress: TypeAlias = Callable[[int, int, int], object]
 """Gets SQLite's status, the pages that remain, and those in all."""
 
 _PAGE_SIZE_OFFSET: Final = 16
-_sqlite3_dump = import_module("sqlite3.dump")  # before a program puts us in the place of `sqlite3`
+_iterdump = import_module("sqlite3.dump")._iterdump  # before a program replaces `sqlite3` with us
 
 
 class _DumpSource:
@@ -43,7 +43,7 @@ class _DumpSource:
 
 def dump(connection: Connection, pattern: str | None) -> Iterator[str]:
     """Yield the statements of `iterdump`, exactly as this Python's `sqlite3` writes them."""
-    yield from _sqlite3_dump._iterdump(_DumpSource(connection, pattern))
+    yield from _iterdump(_DumpSource(connection, pattern))
 
 
 @contextmanager

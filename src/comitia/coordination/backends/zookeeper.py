@@ -45,6 +45,8 @@ SEQUENCE_NUMBERS = 1 << 32
 """The sequence numbers of a parent's children wrap around after this many."""
 ENDED = "ZooKeeper has ended this session: it was not renewed in time"
 
+_send = KazooClient._call  # private, so a version without it must fail at the import
+
 
 class CreateContainer(Create2):  # type: ignore[misc]
     """The ZooKeeper request that creates a container znode; kazoo does not offer it.
@@ -208,7 +210,7 @@ class ZooKeeperSession:
     def _create_parent(self, parent: str) -> None:
         acl = self._client.default_acl or OPEN_ACL_UNSAFE
         pending = self._client.handler.async_result()
-        self._client._call(CreateContainer(parent, b"", acl, CreateContainer.FLAG), pending)
+        _send(self._client, CreateContainer(parent, b"", acl, CreateContainer.FLAG), pending)
         try:
             with suppress(NodeExistsError):  # another program was quicker
                 self._result(pending)

@@ -15,6 +15,7 @@ from itertools import chain, dropwhile, islice
 from typing import Final
 
 import apsw
+from apsw import _null_bindings  # type: ignore[attr-defined]  # as `apsw.ext` does
 
 from comitia.engine.heap import heap_limit
 from comitia.engine.pages.connection import PageConnection
@@ -336,8 +337,7 @@ class Connection:
         cursor.exec_trace = inspect
         self._authorizer.mode = mode
         try:
-            nulls = apsw._null_bindings  # type: ignore[attr-defined]  # as `apsw.ext` does
-            cursor.execute(sql, nulls, prepare_flags=mode, can_cache=not fresh)
+            cursor.execute(sql, _null_bindings, prepare_flags=mode, can_cache=not fresh)
         except apsw.ExecTraceAbort:
             return described
         finally:

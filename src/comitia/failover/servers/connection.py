@@ -34,6 +34,11 @@ _DISCONNECTING = (1053, 1927, 4031)
 _SESSION = f"SET sql_mode = '', autocommit = 1, sql_select_limit = {(1 << 64) - 1}"
 """Overrides the server's defaults.  The driver would trust MySQL's claim that autocommit is on."""
 
+# PyMySQL has no public way to ask for the binary log.  If a version lacks these methods, the
+# controller must fail at its start, and not first when commits wait.
+_execute_command = pymysql.connections.Connection._execute_command  # type: ignore[attr-defined]
+_read_packet: Any = pymysql.connections.Connection._read_packet
+
 Row = dict[str, Any]
 
 
@@ -170,10 +175,9 @@ class Connection:
     def request_log(self, log: str, offset: int) -> None:
         """Ask for the binary log from `offset` of the file `log`, and hang up once it arrives."""
         request = struct.pack("<IHI", offset, _NON_BLOCKING, _NO_SERVER_ID) + log.encode()
-        driver: Any = self._driver  # it has no public method for this command
         try:
-            driver._execute_command(_BINLOG_DUMP, request)
-            driver._read_packet()
+            _execute_command(self._driver, _BINLOG_DUMP, request)
+            _read_packet(self._driver)
         except (pymysql.Error, OSError) as error:
             raise _translated(error) from error
         finally:

@@ -12,6 +12,7 @@ from hashlib import blake2b, shake_256
 from typing import Any, Final
 
 import apsw
+from apsw import _null_bindings  # type: ignore[attr-defined]  # as `apsw.ext` does
 
 from comitia.engine.database import Database
 from comitia.engine.sql import functions
@@ -315,8 +316,7 @@ class Connection:
         cursor.exec_trace = inspect
         self._authorizer.mode = mode
         try:
-            nulls = apsw._null_bindings  # type: ignore[attr-defined]  # as `apsw.ext` does
-            cursor.execute(sql, nulls, prepare_flags=mode, can_cache=not fresh)
+            cursor.execute(sql, _null_bindings, prepare_flags=mode, can_cache=not fresh)
         except apsw.ExecTraceAbort:
             return described
         finally:
