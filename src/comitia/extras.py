@@ -13,7 +13,7 @@ from typing import Final
 
 REQUIREMENTS: Final = {
     "dask": ("numpy>=1.26", "distributed>=2024.8"),
-    "etcd": ("etcd3gw>=2.5",),
+    "etcd": ("etcd3gw>=2.4.2",),
     "icu": ("pyicu-wheels==2.15.2",),
     "js": ("quickjs-ng>=0.17",),
     "mysql": ("pymysql>=1.1.1",),

@@ -1,0 +1,50 @@
+"""Comitia installs beside the versions that people have.  These tests ask the package index."""
+
+import os
+import re
+import subprocess
+import tomllib
+from datetime import date, timedelta
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+
+pytestmark = [pytest.mark.campaign, pytest.mark.peer("uv")]
+
+PYPROJECT = Path(__file__).parents[2] / "pyproject.toml"
+PROJECT = tomllib.loads(PYPROJECT.read_text("utf-8"))["project"]
+A_YEAR_AGO = f"--exclude-newer={date.today() - timedelta(days=365)}"
+
+
+def resolve(requirements, *options):
+    """Return the pinned versions that satisfy `requirements`, or fail with the conflict."""
+    command = ["uv", "pip", "compile", "--no-header", "--no-annotate", "--python-version=3.12"]
+    done = subprocess.run(
+        [*command, *options, "-"],
+        input="\n".join(requirements),
+        env={name: value for name, value in os.environ.items() if name != "UV_CONSTRAINT"},
+        capture_output=True,
+        text=True,
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+@pytest.mark.parametrize("age", [[], [A_YEAR_AGO]], ids=["current", "year-old"])
+@pytest.mark.parametrize("name", ["fastapi", "django", "celery[redis]", "gradio", "apache-airflow"])
+def test_comitia_installs_beside_a_framework_and_changes_none_of_its_packages(name, age):
+    installed = resolve([name], *age)
+    assert set(installed) < set(resolve([*installed, *PROJECT["dependencies"]]))
+
+
+def test_each_lower_bound_is_a_year_old_or_has_its_reason_beside_it():
+    source = PYPROJECT.read_text("utf-8")
+    unexplained = [
+        each
+        for group in (PROJECT["dependencies"], *PROJECT["optional-dependencies"].values())
+        for each in group
+        if Requirement(each).name != "comitia"
+        and not re.search(rf'"{re.escape(each)}"[],] +#', source)
+    ]
+    assert resolve(unexplained, "--no-deps", A_YEAR_AGO)
