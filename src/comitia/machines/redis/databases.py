@@ -230,6 +230,18 @@ class Databases:
             self.engine = None
             self.scripts.libraries.unload()
 
+    def discard(self) -> None:
+        """Let go of all parts that refer back to this state, because another one has replaced it.
+
+        A snapshot or a comparison in progress keeps its keyspaces, and can finish.
+        """
+        self._used, self.notifier = {}, None
+        self.listeners.clear()
+        self.coordination.listen(None)
+        if self.engine is not None:
+            vars(self.engine).clear()  # its interpreter refers to its methods
+            self.engine = None
+
     def _wake(self, sessions: Sequence[bytes]) -> None:
         """Wake the clients that are blocked because one of `sessions` is waiting for a lock.
 

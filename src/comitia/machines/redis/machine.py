@@ -532,11 +532,12 @@ class Redis:
 
     def _replace(self, databases: Databases) -> None:
         """Continue with the restored `databases`, and tell the listeners of the gap."""
-        shared, self._databases = self._databases.cluster, databases
-        self.store_cluster_state(shared)
+        replaced, self._databases = self._databases, databases
+        self.store_cluster_state(replaced.cluster)
         self._databases.coordination.timed = self._timed
         self._db = self._databases[0]
         self._bounds = _BOUNDS if databases.cache is None else _DISK_BOUNDS
+        replaced.discard()
         self._users_changed()
         self._report_gap()
 
