@@ -29,6 +29,7 @@ from comitia.service.member import ClusterMember, MemberKind
 from comitia.service.server import Server
 from comitia.service.stalls.runaway import RunawayGuard, check_allocation
 from comitia.system import gc as collector
+from comitia.system.bounded_collector import BoundedCollector
 from comitia.system.logging import Logger
 from comitia.system.memory_limit import share_heap, trim_heap
 from comitia.system.systemd import notify
@@ -146,7 +147,11 @@ async def run(config: Config, protocol: KernelProtocol, make_server: Callable[[]
         can_stall = protocol.byzantine is None
         guard = RunawayGuard(member.server.application.safe_points).check if can_stall else None
         allocations = checking_memory(check_allocation) if guard else contextlib.nullcontext()
-        with HeartbeatWatchdog(member.host.report_busy, guard).running(), allocations:
+        with (
+            HeartbeatWatchdog(member.host.report_busy, guard).running(),
+            BoundedCollector().running(),
+            allocations,
+        ):
             await serve_until(member, stopped)
         del member, guard
         if not stopped.is_set():

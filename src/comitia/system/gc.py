@@ -1,9 +1,11 @@
 """Tunes Python's garbage collector in a process that only runs a node.
 
-A full collection examines every container object: 200 ms for a database of 300,000 lists.  Clients
-and peers wait meanwhile, and a pause of 300 ms can cause an election.  It would find nothing,
-because neither the state nor a closed connection has reference cycles.  So only the young
-generations are collected.
+A full collection examines every container object, which takes seconds with large data.  Clients and
+peers wait meanwhile, and a pause of 300 ms can cause an election.  So Python collects only the
+young generations, and `bounded_collector.py` those old objects that are not frozen.
+
+A frozen cycle stays for ever.  Whatever ends in a member, such as a request, a connection, a
+session or a replaced state, must therefore break its cycles; `test_no_garbage.py` checks that.
 
 Python 3.14.0 to 3.14.4 ignore the threshold, and collect old objects incrementally.  Builds without
 the GIL have one generation, which excludes frozen objects.
