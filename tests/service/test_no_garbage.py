@@ -1,120 +1,273 @@
-"""Nodes never run a full garbage collection, so short-lived objects must leave no cycles."""
+"""Whatever ends in a member is freed without the collector, which never examines frozen objects.
+
+The processes are real, and `census/sitecustomize.py` reports their cycles.  Member 1 runs on the
+event loop of asyncio, and the others on uvloop.
+"""
 
 from __future__ import annotations
 
-import gc
+import contextlib
+import itertools
+import json
 import os
-import subprocess
+import signal
+import socket
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from redis_peer import Peer
-from served_member import Stage
-
-from comitia.frontends.redis.connection import RedisConnection
-from comitia.system.ports import free_ports
-
-
-@pytest.fixture
-def uncollected() -> Iterator[None]:
-    gc.collect()
-    gc.disable()
-    yield
-    gc.enable()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "said",
-    [
-        b"GET k\r\n",
-        b"CLIENT ID\r\nMULTI\r\nSELECT 1\r\nGET k\r\nEXEC\r\nWATCH k\r\n",
-        b"FOO\r\nSELECT 99\r\nMULTI\r\nSET k\r\nEXEC\r\n",
-        b"HALF A COMM",
-    ],
+from client_visits import (
+    ENDINGS,
+    INVALID,
+    PREPARATIONS,
+    VISITS,
+    converse,
+    execute,
+    hello,
+    http,
+    read_to_end,
+    reset,
+    resp,
 )
-def test_a_connection_that_ended_is_gone(stage: Stage, uncollected: None, said: bytes) -> None:
-    stage.open()
-    for _ in range(5):
-        client = Peer(stage.port)
-        client.socket.sendall(said)
-        client.call(b"\r\nPING\r\n")
-        client.close()
-    until_s = time.monotonic() + 10
-    while stage.front.door.connections and time.monotonic() < until_s:
-        time.sleep(0.01)
-    stage.set(lambda cluster: None)  # a turn of the loop later
-    left = [each for each in gc.get_objects() if type(each) is RedisConnection]
-    assert [each for each in left if each.server is stage.front.door] == []
+from timeouts import wait
 
+from comitia.frontends.registry import FRONTENDS, PRIMARY
+from comitia.node.tls.certificate_authority import CertificateAuthority
+from comitia.node.tls.certificates import client_context
+from comitia.node.tls.listener import TLS_FIRST_BYTE
+from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
+from comitia.service.http import REQUEST_FAILED
+from comitia.system.ports import free_block, free_ports
+from comitia.system.process_usage import process_tree
 
-@pytest.mark.slow
-def test_a_process_of_a_node_never_collects_all_and_leaves_other_programs_alone() -> None:
-    program = """
-import gc
-from comitia.system import gc as collector
-before = gc.get_threshold(), gc.get_freeze_count()
-import comitia.node.host, comitia.frontends.redis
-assert (gc.get_threshold(), gc.get_freeze_count()) == before
-collector.begin()
-collector.put_aside()
-full = gc.get_stats()[2]["collections"]
-kept = [[n] for n in range(300_000)]
-assert gc.get_stats()[1]["collections"] > 5
-assert gc.get_stats()[2]["collections"] == full
-"""
-    subprocess.run([sys.executable, "-c", program], check=True, env=os.environ)
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")]
 
+PORTS = (*FRONTENDS, "http", "peer")
+MEMBER_WITH_LOOP = {"asyncio": 1, "uvloop": 2}
+MEMBER = """
+import sys
+from comitia.cli import main
+from comitia.frontends.sql import hrana_api
+from comitia.node.storage import compaction
+from comitia.node.tls import listener
+from comitia.system import http_rules
 
-AGAIN = """
-import asyncio, gc, os, signal, sys, weakref
-from comitia import protocols
-from comitia.service import member_process as process
-from comitia.node.config import Config
-from comitia.frontends.registry import server_factory
-
-members = []
-
-async def starts_again():
-    while not members or getattr(members[-1]().server.application, "host", None) is None:
-        await asyncio.sleep(0.01)
-    service, done = members[-1]().server.application, asyncio.Event()
-    service.write([[b"SET", b"k", b"v", b"EX", b"1000"]], 9, lambda replies: done.set())
-    await done.wait()
-    hosts = [weakref.ref(service.host)]
-    del service
-    members[-1]().host.restart_needed.set()
-    while len(members) < 2:
-        await asyncio.sleep(0.01)
-    print("gone" if hosts[0]() is None else "still there", flush=True)
-    os.kill(os.getpid(), signal.SIGTERM)
-
-class Noted(process.ServerMember):
-    def __init__(self, *given, **named):
-        super().__init__(*given, **named)
-        members.append(weakref.ref(self))
-
-async def main():
-    at = {name: "127.0.0.1:0" for name in ("redis", "http")}
-    config = Config(data=sys.argv[1], protocol=sys.argv[2], peer="127.0.0.1:" + sys.argv[3], **at)
-    process.ServerMember = Noted
-    playing = asyncio.create_task(starts_again())
-    await process.run(config, *server_factory(protocols.load(config.protocol)))
-    await playing
-
-asyncio.run(main())
+hrana_api.IDLE_S = http_rules.REQUEST_TIMEOUT_S = 0.5
+listener.FIRST_BYTE_TIMEOUT_S = listener.HANDSHAKE_TIMEOUT_S = 10
+compaction.LOG_BYTES = 1 << 20
+if sys.argv[sys.argv.index("--node") + 1] == "1":
+    sys.modules["uvloop"] = None
+main()
 """
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("protocol", ["raft", "caspaxos"])
-def test_of_a_node_that_starts_again_in_its_process_nothing_is_left(
-    tmp_path: Path, protocol: str
-) -> None:
-    port = str(free_ports(1)[0])
-    words = [sys.executable, "-c", AGAIN, str(tmp_path), protocol, port]
-    ran = subprocess.run(words, capture_output=True, text=True, timeout=60)
-    assert "gone" in ran.stdout.splitlines(), ran.stdout + ran.stderr
+class Cluster(LocalCluster):
+    """A cluster whose processes report their garbage."""
+
+    def __init__(self, directory, size, **settings):
+        super().__init__(directory, Ports.free(size), {"timeout_ms": "50000"} | settings)
+        self.programs = dict.fromkeys(self.ids, ("-c", MEMBER))
+        self.tls = None
+        if settings.get("protocol") == "pbft":
+            LocalGateway(self, free_ports(1)[0])
+            return
+        self.settings["options"] = "election_timeout_ms=1500,trailing_entries=1"
+        CertificateAuthority(directory / "tls").certify(dict.fromkeys(self.ids, ()), days=30)
+        self.settings["tls"], self.tls = str(directory / "tls"), client_context(directory / "tls")
+        self.doors = {name: free_block(range(size)) for name in FRONTENDS if name != PRIMARY}
+
+    @contextlib.contextmanager
+    def running(self, skips_start=False):
+        with pytest.MonkeyPatch.context() as patch, contextlib.ExitStack() as stack:
+            patch.setenv("PYTHONPATH", str(Path(__file__).with_name("census")), os.pathsep)
+            patch.setenv("CENSUS_DIRECTORY", str(self.data))
+            patch.setenv("CENSUS_SKIPS_START", "1" if skips_start else "")
+            patch.setenv("COMITIA_TLS_OPTIONAL", "1" if self.tls else "0")
+            stack.callback(self.stop)
+            self.start_all()
+            list(self.wait_until_served(200))
+            if self.gateway is not None:
+                self.gateway.start()
+                self.gateway.wait_until_served()
+            for port in self.doors:
+                self.visit(port, 1, PREPARATIONS.get(port, []))
+            yield self
+
+    def connect(self, port, id, tls=False):
+        number = self.door(port, id) if port in self.doors else getattr(self.ports[id], port)
+        if self.gateway is not None and port == PRIMARY:
+            number = self.gateway.port
+        client = socket.create_connection(("127.0.0.1", number), 60)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return self.tls.wrap_socket(client, server_hostname="127.0.0.1") if tls else client
+
+    def visit(self, port, id, visit, ending=converse, tls=False):
+        with self.connect(port, id, tls) as client:
+            ending(client, visit)
+
+    def warm_up(self, ports):
+        """Make the processes import what they need: defining a class may leave garbage."""
+        for port, id in itertools.product(ports, self.ids):
+            for visit in VISITS[port]:
+                self.visit(port, id, visit)
+        self.census()
+
+    def outdate(self, id):
+        """Pause a member until it needs a snapshot, and wait until it has installed that."""
+        others = [each for each in self.ids if each != id]
+        self.processes[id].send_signal(signal.SIGSTOP)
+        wait(lambda: not any(self.status(each).reaches(id) for each in others), "lost links")
+        missed = max(self.status(each).applied for each in others) + 50
+
+        def is_compacted():
+            self.visit(PRIMARY, others[0], [(resp(f"SET k {'x' * 60_000}"), b"\r\n")])
+            return all(self.status(each).snapshot > missed for each in others)
+
+        wait(is_compacted, "snapshots")
+        self.processes[id].send_signal(signal.SIGCONT)
+        wait(lambda: self.serving(id) and self.status(id).applied > missed, "the installation")
+        assert "installing snapshot" in self.log(id).read_text()
+
+    def census(self):
+        """Return the name and the report of each member, engine and gateway."""
+        pids = {} if self.gateway is None else {self.gateway.process.pid: "gateway"}
+        for id, process in self.processes.items():
+            pids[process.pid] = f"n{id}"
+            pids |= dict.fromkeys(filter(is_engine, process_tree(process.pid)), f"engine of n{id}")
+        for pid in pids:
+            (self.data / str(pid)).unlink(missing_ok=True)
+            os.kill(pid, signal.SIGUSR2)
+        wait(lambda: all((self.data / str(pid)).exists() for pid in pids), "the reports")
+        return [
+            (name, json.loads((self.data / str(pid)).read_text())) for pid, name in pids.items()
+        ]
+
+    def recurring_cycles(self, scenario):
+        """Return the `cycles` of `scenario`, unless only its first run has any, as by an import."""
+        for _ in range(2):
+            scenario()
+            if not (cycles := self.cycles()):
+                break
+        return cycles
+
+    def cycles(self):
+        """Wait until all connections and sessions are gone; return a line for each new cycle."""
+        cycles, live = set(), {}
+
+        def are_gone():
+            for client in own:  # a member remembers its last write and its last read
+                converse(client, [(resp("SET k v"), b"\r\n"), (resp("GET k"), b"\r\n")])
+            live.clear()
+            for name, report in self.census():
+                cycles.update(f"{name}: {cycle}" for cycle in report["cycles"])
+                if report["live"] not in ({}, {"RedisConnection": 1}):
+                    live[name] = report["live"]
+            time.sleep(0.3 if live else 0)  # a census is expensive
+            return not live
+
+        with contextlib.ExitStack() as stack:
+            ids = self.processes if self.gateway is None else [1]
+            own = [stack.enter_context(self.connect(PRIMARY, id)) for id in ids]
+            wait(are_gone, live)
+        for id in self.ids:
+            log = self.log(id).read_text()
+            assert "Traceback" not in log and REQUEST_FAILED not in log, log[-3000:]
+        return "\n".join(sorted(cycles))
+
+
+def is_engine(pid):
+    with contextlib.suppress(OSError):  # a sandbox may end at any time
+        return b"comitia.engine.child" in Path(f"/proc/{pid}/cmdline").read_bytes()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster"), 2).running(skips_start=True) as running:
+        running.warm_up(PORTS)
+        running.visit(PRIMARY, 1, [(resp("CONFIG SET slowlog-log-slower-than 0"), b"+OK")])
+        yield running
+
+
+@pytest.mark.variants_in_ci("asyncio")
+@pytest.mark.parametrize("loop", MEMBER_WITH_LOOP)
+@pytest.mark.parametrize("port", PORTS)
+def test_nothing_stays_of_a_connection_however_it_ends(cluster, port, loop):
+    def come_and_go():
+        for visit, ending, tls in itertools.product(VISITS[port], ENDINGS, (False, True)):
+            cluster.visit(port, MEMBER_WITH_LOOP[loop], visit, ending, tls)
+
+    assert not (cycles := cluster.recurring_cycles(come_and_go)), cycles
+
+
+def time_out(cluster):
+    with contextlib.ExitStack() as stack:
+        silent = []
+
+        def fall_silent(port, id, data):
+            silent.append(stack.enter_context(cluster.connect(port, id)))
+            silent[-1].sendall(data)
+
+        for id in cluster.ids:
+            for port in PORTS:
+                fall_silent(port, id, TLS_FIRST_BYTE)
+                fall_silent(port, id, TLS_FIRST_BYTE + INVALID)
+                for ending in (converse, reset):
+                    cluster.visit(port, id, [(TLS_FIRST_BYTE, b"")], ending)
+                if port != PRIMARY:  # like Redis, that port waits for the rest of a command
+                    fall_silent(port, id, VISITS[port][-1][0][0][:3])
+            with cluster.connect("sql", id) as holder:
+                converse(holder, [hello(idle_timeout=0.2), execute("BEGIN IMMEDIATE")])
+                cluster.visit("sql", id, [hello(timeout=0), execute("BEGIN IMMEDIATE")])
+                cluster.visit("sql", id, [hello(), execute("BEGIN IMMEDIATE", b"StmtResult")])
+                converse(holder, [execute("COMMIT", b"SQLITE_")])
+        for client in silent:
+            read_to_end(client)
+
+
+def test_nothing_stays_of_a_client_that_times_out_or_fails_its_handshake(cluster):
+    assert not (cycles := cluster.recurring_cycles(lambda: time_out(cluster))), cycles
+
+
+def fall_behind_and_lose_peers(cluster):
+    lock = resp("COORDINATION.DO OPEN long 600000 t", "COORDINATION.DO HOLD long 1 l 1 v")
+    cluster.visit(PRIMARY, 1, [(lock + resp("PING"), b"PONG")])
+    cluster.outdate(1)
+    cluster.visit(PRIMARY, 1, [(resp("COORDINATION.DO CLOSE long"), b":1")])
+    cluster.visit("http", 1, [(http("POST /backup", {}), b"\r\n0\r\n\r\n")])
+    cluster.kill(2)
+    cluster.kill(3)
+    with contextlib.ExitStack() as stack:
+        for port in FRONTENDS:
+            for visit in VISITS[port]:
+                client = stack.enter_context(cluster.connect(port, 1))
+                client.sendall(b"".join(request for request, _ in visit))
+        cluster.visit("couchdb", 1, [(http("PUT /db/new", {}), b" 503 ")])
+        cluster.visit("sql", 1, [hello(), execute("SELECT x FROM t", b"UNAVAILABLE")])
+    cluster.start(2)
+    cluster.start(3)
+    list(cluster.wait_until_served())
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("store", ["memory", "disk"])
+def test_nothing_stays_of_lost_peers_of_an_outage_or_of_a_replaced_state(tmp_path, store):
+    with Cluster(tmp_path, 3, timeout_ms="5000", store=store).running() as cluster:
+        cluster.warm_up(PORTS)
+        cycles = cluster.recurring_cycles(lambda: fall_behind_and_lose_peers(cluster))
+    assert not cycles, cycles
+
+
+@pytest.mark.campaign
+def test_nothing_stays_in_the_gateway_and_the_replicas_of_pbft(tmp_path):
+    with Cluster(tmp_path, 4, protocol="pbft").running() as cluster:
+        cluster.warm_up([PRIMARY])
+        for case in itertools.product(VISITS[PRIMARY], ENDINGS):
+            cluster.visit(PRIMARY, 1, *case)
+        assert not (cycles := cluster.cycles()), cycles
+        cluster.gateway.stop()
+        cluster.kill(cluster.leader())
+        cluster.gateway.start()
+        cluster.gateway.wait_until_served()
+        assert not (cycles := cluster.cycles()), cycles

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 from collections.abc import Callable
 from enum import Enum
 from itertools import count
@@ -138,8 +139,7 @@ class EngineClient:
         self.found: dict[str, Opened] = {}
         """What the files of each database held when they were opened."""
         self.usage: Usage | None = None
-        self.error: FileError | None = None
-        """Why the engine no longer runs."""
+        self._error: FileError | None = None
         self._link: Link | None = None
         try:
             if in_process:
@@ -147,9 +147,14 @@ class EngineClient:
             else:
                 self._link = ChildLink(start, self._receive, observer.watchdog)
         except OSError as error:
-            self.error = FileError(f"{start.directory}: the engine does not start: {error}")
-            observer.engine_failed(self.error)
+            self._error = FileError(f"{start.directory}: the engine does not start: {error}")
+            observer.engine_failed(self._error)
         self.pid = None if self._link is None else self._link.pid
+
+    @property
+    def error(self) -> FileError | None:
+        """Why the engine no longer runs.  It is a copy, so raising it keeps no frames here."""
+        return self._error and copy.copy(self._error)
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
         """Let `loop` send and receive from now on; call this in its thread."""
@@ -294,7 +299,7 @@ class EngineClient:
         if self._linger_timer is not None:
             self._linger_timer.cancel()
         if link is not None:
-            self.error, self.pending_bytes = reason, 0
+            self._error, self.pending_bytes = reason, 0
             link.close()
             self._abandon_waiters()
 

@@ -145,6 +145,7 @@ class ChildLink:
             return
         self._closed = True
         self._timer.stop()
+        del self._timer  # it refers to this link
         if self._loop is not None and not self._loop.is_closed():
             self._loop.remove_reader(self._socket)
             self._loop.remove_writer(self._socket)

@@ -132,8 +132,14 @@ class SlowLogEntry(NamedTuple):
     at_s: float
     took_us: int
     args: tuple[bytes, ...]
-    sender: object
-    """The connection that sent it."""
+    sender: tuple[bytes, bytes]
+    """The `client_identity`; the connection itself would keep its buffers after its end."""
+
+
+def client_identity(sender: object) -> tuple[bytes, bytes]:
+    """Return a client's address and name; both are empty for the member's own commands."""
+    address, name = getattr(sender, "address", ""), getattr(sender, "name", b"")
+    return str(address).encode(), name if isinstance(name, bytes) else b""
 
 
 class TimedBatch:
@@ -332,8 +338,9 @@ class CommandStats:
             for command, sender in suspects:
                 self._last_id += 1
                 arguments = self._trimmed(naming.bare(command))
+                client = client_identity(sender)
                 self.slow_log.appendleft(
-                    SlowLogEntry(self._last_id - 1, time.time(), took_us, arguments, sender)
+                    SlowLogEntry(self._last_id - 1, time.time(), took_us, arguments, client)
                 )
         if self.spike_ms and took_us >= 1000 * self.spike_ms:
             is_fast = naming.name(suspects[0][0]) in fast_names

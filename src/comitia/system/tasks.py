@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -22,8 +23,10 @@ class Tasks:
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.remove(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._fail(error)
+        # Until it is asked, a cancelled task keeps its frames, which may refer to the task.
+        with contextlib.suppress(asyncio.CancelledError):
+            if (error := task.exception()) is not None:
+                self._fail(error)
 
     async def close(self) -> None:
         """Cancel all tasks, and wait for them."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import gc
 import http.client
 import json
 import os
@@ -12,7 +11,6 @@ import ssl
 import subprocess
 import sys
 import tracemalloc
-import weakref
 
 import pytest
 import redis
@@ -95,36 +93,6 @@ def test_a_list_of_fifty_megabytes_is_not_copied_for_a_client_that_does_not_read
     for stream in streams:
         stream.cancel()
     until(lambda: not connection.long_calls and not stage.door()._dispatcher._tasks)
-
-
-def test_a_connection_that_has_ended_is_freed_without_the_collector(stage):
-    """A member never collects old objects: a cycle would stay for ever."""
-    gc.disable()
-    try:
-        client = stage.client()
-        client.watch(b"a")
-        client.open("LeaseKeepAlive").send(ID=1).receive()
-        client.start("Observe", name=b"e")
-        client.refusal("Leader", name=b"e")
-        plain = http.client.HTTPConnection("127.0.0.1", stage.port)
-        plain.request("POST", "/v3/kv/put", '{"key": "YQ=="}')
-        plain.getresponse().read()
-        plain.request("POST", "/v3/watch", '{"create_request": {"key": "YQ=="}}')
-        answer = plain.getresponse()
-        held = stage.inside(
-            lambda: [
-                weakref.ref(each)
-                for connection in stage.door().connections.values()
-                for each in (connection, connection._http, *connection.long_calls)
-            ]
-        )
-        for each in (client, answer, plain):
-            each.close()
-        stage.client().put(b"b")  # the member remembers its last batch
-        stage.client().get(b"b")
-        until(lambda: not any(each() for each in held))
-    finally:
-        gc.enable()
 
 
 def test_json_streams_take_several_requests_and_the_connection_is_used_again(stage, client):

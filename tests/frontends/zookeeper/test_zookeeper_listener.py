@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import random
 import re
 import socket
@@ -41,10 +40,9 @@ from zookeeper_raw import (
 )
 
 import comitia
-from comitia.frontends.zookeeper.connection import FLUSH_BYTES, ZooKeeperConnection
+from comitia.frontends.zookeeper.connection import FLUSH_BYTES
 from comitia.node.config import ConfigError, load
 from comitia.node.tls.certificate_authority import CertificateAuthority
-from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.replies import BEHIND, NO_LEADER, UNKNOWN
 
@@ -290,28 +288,6 @@ def test_reads_and_renewals_wait_for_an_election(
     refuse_once("write")
     client.do(get("/"))
     assert refused == ["sync", "write"]
-
-
-def test_a_connection_that_ended_leaves_no_garbage(tmp_path: Path) -> None:
-    with Alone(tmp_path) as alone:
-        gc.disable()
-        try:
-            for last in (CLOSE, (99, b""), delete("/none"), add_watch("/"), exists("/a", True)):
-                client = Raw(alone.port)
-                client.all(get("/none"), last)
-                client.drop()
-            until(lambda: not alone.door.connections)
-            alone.inside(lambda: alone.door.backend.write([[b"ALIVE", b""]], 1, ignore_replies))
-            until(lambda: not alone.door.intake.commands)  # the service keeps its last batch
-            left = [
-                x
-                for x in gc.get_objects()
-                if type(x) is ZooKeeperConnection and x.server is alone.door
-            ]
-        finally:
-            gc.enable()
-        assert left == []
-        assert not alone.door.watches.held
 
 
 def test_comitias_own_locks_work_through_this_port(alone: Alone) -> None:

@@ -19,6 +19,7 @@ from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
 from comitia.machines.state_machine import Command
+from comitia.service.command_stats import client_identity
 from comitia.system import time
 from comitia.system.memory_limit import peak_bytes
 
@@ -49,15 +50,9 @@ def slowlog_get(connection: ClientState, args: Args) -> Action:
         return wrong
     found = [*connection.server.stats.slow_log]
     return [
-        [each.id, int(each.at_s), each.took_us, list(each.args), *_client_identity(each.sender)]
+        [each.id, int(each.at_s), each.took_us, list(each.args), *each.sender]
         for each in (found if count == -1 else found[:count])
     ]
-
-
-def _client_identity(sender: object) -> tuple[bytes, bytes]:
-    """Return a client's address and name; both are empty for the member's own commands."""
-    address, name = getattr(sender, "address", ""), getattr(sender, "name", b"")
-    return str(address).encode(), name if isinstance(name, bytes) else b""
 
 
 @commands.command(
@@ -210,7 +205,7 @@ def monitor_lines(server: ServerState, asked: Sequence[tuple[Command, object]]) 
         name = text_of(command[0]).upper()
         if name in HIDDEN or isinstance(known, Failure) or "admin" in known.flags:
             continue
-        address = _client_identity(sender)[0].decode() or "member"
+        address = client_identity(sender)[0].decode() or "member"
         if address == "member" and command == PROBE_READ:
             continue  # the member sends this probe several times a second
         words = " ".join(map(quoted, command))
