@@ -5,6 +5,7 @@ whether they reach the primary.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
@@ -167,16 +168,16 @@ class Leader:
         """Lead until another controller does.  Raises LeadershipLost, in an ExceptionGroup."""
         async with asyncio.TaskGroup() as tasks:
             for agent in self.agents.values():
-                tasks.create_task(agent.run())
-            tasks.create_task(self._while_serving(self.write_probe.run))
-            tasks.create_task(self._while_serving(self.write_probe.second))
-            tasks.create_task(self._while_serving(self._publish_accounts))
-            tasks.create_task(self._while_serving(self._ping))
-            tasks.create_task(self._while_serving(self._keep_schedule, even_paused=True))
-            tasks.create_task(self._while_serving(self._clear_switch))
-            tasks.create_task(self._record_limits())
+                _start(tasks, agent.run())
+            _start(tasks, self._while_serving(self.write_probe.run))
+            _start(tasks, self._while_serving(self.write_probe.second))
+            _start(tasks, self._while_serving(self._publish_accounts))
+            _start(tasks, self._while_serving(self._ping))
+            _start(tasks, self._while_serving(self._keep_schedule, even_paused=True))
+            _start(tasks, self._while_serving(self._clear_switch))
+            _start(tasks, self._record_limits())
             if self._settings.hook:
-                tasks.create_task(self._while_serving(self._announce))
+                _start(tasks, self._while_serving(self._announce))
             while self._log.service.leads and self._log.machine.state.claim == self._claim:
                 async with self._deciding:
                     if self._lost:
@@ -298,7 +299,7 @@ class Leader:
         while True:
             current = serving()
             async with asyncio.TaskGroup() as tasks:
-                task = tasks.create_task(work(current[0])) if current[0] else None
+                task = _start(tasks, work(current[0])) if current[0] else None
                 while serving() == current:
                     await asyncio.sleep(TICK_S)
                 if task is not None:
@@ -373,6 +374,18 @@ class Leader:
                 await asyncio.sleep(RETRY_S)
 
 
+def _start(group: asyncio.TaskGroup, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    task = group.create_task(work)
+    task.add_done_callback(_free_frames)
+    return task
+
+
+def _free_frames(task: asyncio.Task[None]) -> None:
+    """Until it is asked for its outcome, a cancelled task keeps its frames, which refer to it."""
+    with contextlib.suppress(asyncio.CancelledError):
+        task.exception()  # its group raises any other exception
+
+
 def _begins_switch(plan: Plan) -> bool:
     change = plan.decision.topology.change if plan.decision else None
     return change is not None and change.stage == "demote"
@@ -411,7 +424,7 @@ class Controller:
         primary = machine.state.topology.primary
         self._answered_ms, self._refused = monotonic_ms(), False
         async with asyncio.TaskGroup() as tasks:
-            probe = tasks.create_task(self._probe(primary))
+            probe = _start(tasks, self._probe(primary))
             while not self._log.service.leads and machine.state.topology.primary == primary:
                 silent = monotonic_ms() - self._answered_ms >= self._settings.policy.silence_ms
                 vote = primary if self._refused or silent else ""

@@ -67,10 +67,11 @@ class Link:
         self, function: Callable[..., T], *arguments: object, timeout_s: float | None = TIMEOUT_S
     ) -> T:
         """Return the result of `function`, which uses the connection."""
-        running = asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
+        loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(timeout_s):
-                return await running
+                # In a variable, the future would form a cycle with its exception's traceback.
+                return await loop.run_in_executor(self._thread, function, *arguments)
         except TimeoutError:
             raise ConnectionLost(f"no answer within {timeout_s:g} s") from None
 
