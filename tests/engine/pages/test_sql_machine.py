@@ -15,6 +15,7 @@ import pytest
 from page_replicas import Replica, failing_disk, fill, legacy_write
 
 from comitia.engine import machine as engine_machine
+from comitia.engine.client import EngineClient
 from comitia.engine.executor import DatabaseHost
 from comitia.engine.messages import EngineCommand, Position, encode
 from comitia.engine.pages.entries import Piece, decode_header
@@ -25,6 +26,7 @@ from comitia.engine.sql.legacy.convertible import ConvertibleDatabase
 from comitia.engine.sql.legacy.messages import Statement, Write
 from comitia.engine.sql.machine import Sql
 from comitia.engine.sql.replies import CONVERTING, EXPIRED, OK, STALE, TOO_MANY_DATABASES
+from comitia.machines.file_owner import FileError
 from comitia.service.machine_files import offline_files
 from comitia.wire.hrana import HranaError
 
@@ -131,6 +133,39 @@ def test_a_removal_frees_the_space_and_the_place(
     assert sum(each.stat().st_size for each in tmp_path.glob("a/main.*")) < 100
     with pytest.raises(Obsolete):
         reader.begin_read()
+
+
+@pytest.mark.slow
+@pytest.mark.variants_in_ci(0)
+@pytest.mark.parametrize("seed", range(5))
+def test_removals_and_purges_of_one_name_survive_a_power_failure_at_any_sync(
+    opened: Opener, tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(EngineClient, "is_attached", True)
+    first, second = (pages(Replica(tmp_path / f"s{n}").commit(CREATE + fill(n))) for n in (1, 2))
+    steps = [[LOCK, *first], [REMOVE], second, [REMOVE, *first], [REMOVE]]
+
+    def resume(member: Member, checkpoints: list[list[bytes]]) -> None:
+        if checkpoints:
+            member.restore_checkpoint(checkpoints[-1], "")
+        for step in steps[len(checkpoints) :]:
+            assert {*member.run(*step)} == {OK}
+            assert step == [REMOVE] or value(member.files) == (2 if step is second else 1)
+            purge = member.prepare_purge()
+            checkpoints.append([*filter(None, member.checkpoint(""))])
+            purge()
+            member._client.flush()
+            assert step != [REMOVE] or not [*tmp_path.glob(f"{syncs}/sql/main.*")]
+
+    rng, syncs, finished = Random(seed), 0, False
+    while not finished:
+        syncs, checkpoints = syncs + 1, []
+        with failing_disk(tmp_path / str(syncs), rng, syncs), contextlib.suppress(FileError):
+            resume(opened(f"{syncs}/sql"), checkpoints)
+            finished = True
+        resume(opened(f"{syncs}/sql"), checkpoints)
+        assert syncs < 100, "it fails even with power"
+    assert syncs > 20
 
 
 def test_a_rescue_continues_from_files_that_are_ahead_of_the_log(

@@ -51,6 +51,8 @@ class SqlDatabase:
             self._store.forget_history()
         elif not self.position.number:
             raise FileUnreadable(f"{self.path} is missing")
+        else:  # a crash may have interrupted its removal, which must leave only the tombstone
+            self._store.write_back_all()
 
     @property
     def version(self) -> Version:
