@@ -124,7 +124,12 @@ class RedisConnection(ClientState):
         self._commands.clear()
         self._replies.clear()
         super().connection_lost(exc)
-        self.transaction.abandon(self.id, self.server.backend)
+        self.transaction.close()
+        self._release_watch()
+
+    def _release_watch(self) -> None:
+        if self.transaction.take_unused_watch():
+            self.server.unwatch(self.id)
 
     def left(self) -> None:
         """Handle the client's disconnect: cancel its blocking command, if it has one.
@@ -414,6 +419,8 @@ class RedisConnection(ClientState):
             behind, replies = replies.behind, replies_of(replies)
         visible = self._batch.replies(replies)
         self.busy = not self._batch.answered
+        if self._transport is None:
+            self._release_watch()
         if behind is None:
             self._write(visible)
         else:

@@ -30,6 +30,7 @@ from comitia.machines.reply import Failure
 from comitia.service.backend import Backend, BaseService, RefusingBackend
 from comitia.service.command_stats import CommandStats
 from comitia.service.listener import Listener
+from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 from comitia.system.operator_statistics import Reporter, Summary
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 
 OVER_QUOTA = Failure("OOM command not allowed when the keys on disk > 'redis_quota_bytes'.")
 OUT_OF_DISK = Failure("OOM command not allowed when the disk of the store is nearly full.")
+UNWATCH_RETRY_S = 5.0
 
 
 class ServerState(Listener[ClientState]):
@@ -249,6 +251,19 @@ class ServerState(Listener[ClientState]):
         self.pause.leave(connection)
         self.hide(connection)
         super().goodbye(connection)
+
+    def unwatch(self, client_id: int) -> None:
+        """End the watch of a client that has left; during an outage, try until that succeeds."""
+
+        def retry(replies: object) -> None:
+            if type(replies) is FailedOutcomes:
+                asyncio.get_running_loop().call_later(UNWATCH_RETRY_S, send_if_open)
+
+        def send_if_open() -> None:
+            if not self._closed:  # otherwise this member's next start ends all its watches
+                self.unwatch(client_id)
+
+        self.backend.write([[b"UNWATCH", b"%d" % client_id]], 0, retry)
 
     def kill(self, connections: Iterable[ClientState], by: ClientState) -> None:
         """Close `connections` for CLIENT KILL; the calling client `by` gets its reply first."""

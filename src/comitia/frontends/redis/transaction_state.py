@@ -6,11 +6,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from comitia.frontends.redis.actions import Action, BackendCommand
+from comitia.frontends.redis.large_commands import NO_CLIENT
 from comitia.frontends.redis.subscriptions import NAME_OVERHEAD
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service.backend import Backend, ignore_replies
+from comitia.wire.redis.outcomes import CommandOutcome, outcome_of
 from comitia.wire.redis.parser import HEADER, MAX_REQUEST
 
 _WATCHED = Failure(f"ERR not executed: keys of more than {MAX_REQUEST} bytes to be watched")
@@ -28,6 +30,9 @@ class Transaction:
     """The commands that a client has queued since MULTI, and its watched keys."""
 
     __slots__ = (
+        "_execs_in_flight",
+        "_is_stored",
+        "_is_unwatched",
         "_watched",
         "dirty",
         "open",
@@ -40,6 +45,9 @@ class Transaction:
     def __init__(self) -> None:
         self.watching = self.watch_failed = False
         self._watched = 0  # bytes of the keys since the first WATCH
+        self._is_stored = False  # by the replies so far, the members may have a watch
+        self._is_unwatched = False  # the client has given it up, even if that was lost in an outage
+        self._execs_in_flight = 0
         self.close()
 
     def close(self) -> None:
@@ -96,7 +104,7 @@ class Transaction:
         size = self._watched + sum(map(len, keys)) + NAME_OVERHEAD * len(keys)
         if size > MAX_REQUEST:
             raise CommandError(_WATCHED)
-        self.watching, self._watched = True, size
+        self.watching, self._is_unwatched, self._watched = True, False, size
 
     def watched(self, reply: Reply) -> Reply:
         """Record whether a WATCH command failed, and return its `reply` unchanged.
@@ -104,7 +112,28 @@ class Transaction:
         After a failed WATCH, the client's next EXEC fails too.
         """
         self.watch_failed = self.watch_failed or isinstance(reply, Failure)
+        if not isinstance(reply, Failure) or outcome_of(reply.text) is CommandOutcome.UNKNOWN:
+            self._is_stored = True
         return reply
+
+    def begin_exec(self, client_id: int) -> bytes:
+        """Record that an EXEC goes to the log; return the ID whose watch must guard it."""
+        self.watching = False
+        self._execs_in_flight += 1
+        return NO_CLIENT if self._is_unwatched else b"%d" % client_id
+
+    def end_exec(self, watcher: bytes, reply: Reply) -> None:
+        """Record the `reply` to the EXEC for which `begin_exec` has returned `watcher`."""
+        self._execs_in_flight -= 1
+        if watcher != NO_CLIENT and not isinstance(reply, Failure):
+            self._is_stored = False
+
+    def take_unused_watch(self) -> bool:
+        """Return, once, whether a client that has left may have a watch that no EXEC needs."""
+        if self._execs_in_flight or not self._is_stored:
+            return False
+        self._is_stored = False
+        return True
 
     def refuse(self, client_id: int, failure: Failure) -> Action:
         """Abort the transaction because the EXEC command was rejected with `failure`.
@@ -123,16 +152,18 @@ class Transaction:
 
     def unwatch(self, client_id: int, reply: Reply) -> Action:
         """Return an action that stops watching all keys and then answers with `reply`."""
-        self.watch_failed = False
+        self.watch_failed, self._is_unwatched = False, True
         if not self.watching:
             return reply
         self.watching = False
-        return BackendCommand([b"UNWATCH", b"%d" % client_id], True, lambda _: reply)
 
-    def abandon(self, client_id: int, backend: Backend) -> None:
-        """Drop the transaction and the watched keys, because the client has left or sent RESET."""
-        self.close()
-        self.watch_failed = False
-        if self.watching:
-            self.watching = False
-            backend.write([[b"UNWATCH", b"%d" % client_id]], 0, ignore_replies)
+        def finish(outcome: Reply) -> Reply:
+            self._is_stored &= isinstance(outcome, Failure)
+            return reply
+
+        return BackendCommand([b"UNWATCH", b"%d" % client_id], True, finish)
+
+    def reset(self, client_id: int, backend: Backend) -> None:
+        """Handle RESET: drop the transaction and the watched keys, without waiting for the log."""
+        if isinstance(unwatch := self.discard(client_id), BackendCommand):
+            backend.write([unwatch.args], 0, ignore_replies)

@@ -181,7 +181,7 @@ def quit_(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def reset(connection: ClientState, args: Args) -> Action:
     """RESET"""
-    connection.transaction.abandon(connection.id, connection.server.backend)
+    connection.transaction.reset(connection.id, connection.server.backend)
     connection.server.subscriptions.leave(connection)
     connection.server.tracking.end(connection)
     connection.server.hide(connection)

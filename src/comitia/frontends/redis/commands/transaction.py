@@ -51,7 +51,6 @@ def _execute(connection: ClientState) -> Action:
     state.close()
     if spoiled:
         return state.unwatch(connection.id, _ABORTED)
-    state.watching = False
     theirs: list[Sequence[bytes]] = []
     selects: list[Action] = []
     before = connection.database
@@ -63,7 +62,7 @@ def _execute(connection: ClientState) -> Action:
     # A SELECT inside the transaction takes effect for the client only once EXEC has succeeded.
     chosen, connection.database = connection.database, before
 
-    def finish(replies: Reply) -> Reply:
+    def merge(replies: Reply) -> Reply:
         if not isinstance(replies, list):
             return replies
         rest, selected = iter(replies), iter(selects)
@@ -91,8 +90,14 @@ def _execute(connection: ClientState) -> Action:
         return merged
 
     if not theirs and not watching:
-        return finish([])
-    transaction = encode_exec(b"%d" % connection.id, theirs)
+        return merge([])
+    watcher = state.begin_exec(connection.id)
+
+    def finish(replies: Reply) -> Reply:
+        state.end_exec(watcher, replies)
+        return merge(replies)
+
+    transaction = encode_exec(watcher, theirs)
     if size > MAX_REQUEST:
         return _in_parts(connection, transaction, finish)
     return BackendCommand(transaction, True, finish, size, last=bool(selects))
