@@ -82,7 +82,7 @@ SMALL = 1 << 16
 """Replies shorter than this, in bytes, are passed to Lua without checking its memory."""
 COMPILED = 2000
 COMPILED_BYTES = 8 << 20
-"""The capacity of the cache of compiled scripts: their number, and the size of their texts."""
+"""The capacity of the caches of compiled scripts and libraries: entries, and bytes of text."""
 
 NO_ARGUMENTS = b"ERR Please specify at least one argument for this redis lib call", REFUSED
 NO_STRINGS = b"ERR Lua redis lib command arguments must be strings or integers", REFUSED
@@ -152,6 +152,7 @@ class LuaEngine:
         self._version = 2
         self._random: int | None = None
         self._scripts = BoundedCache[bytes, CompiledScript](COMPILED, COMPILED_BYTES)
+        self._libraries = BoundedCache[bytes, Any](COMPILED, COMPILED_BYTES)
         self._emitted: list[Any] = []
         self._host_error: BaseException | None = None
         self._results = ReplyBudget()
@@ -190,6 +191,7 @@ class LuaEngine:
         self._find_functions, self._call = engine[b"functions"], engine[b"call"]
         self._enable_level_2, self._at_level_2 = engine[b"raised"], False
         self._enable_level_4, self._at_level_4 = engine[b"level_4"], False
+        self._enable_level_7, self._at_level_7 = engine[b"level_7"], False
         self.enable_level_3: Callable[[], None] = engine[b"alias"]
         """Defines the global `server`, Valkey's alias of `redis`."""
 
@@ -203,10 +205,24 @@ class LuaEngine:
         Lua instructions as a call of `collectgarbage` would.  Those instructions count towards a
         script's limit, and all versions of Comitia must count alike.
         """
-        used = int(self._lua.get_memory_used(total=True))
-        if used > MEMORY:  # each member has cached other scripts, so they must not count
-            self._scripts.clear()
-        return used / 1024
+        if self._used_bytes() > MEMORY:
+            self._free_memory()
+        return self._used_bytes() / 1024
+
+    def _used_bytes(self) -> int:
+        return int(self._lua.get_memory_used(total=True))
+
+    def _free_memory(self, needed: int = 0) -> None:
+        """Free what differs among members, so that it does not count: compiled code and garbage.
+
+        Below level 7 the hook collects the garbage, with instructions that count.
+        """
+        self._scripts.clear()
+        self._libraries.clear()
+        while self._at_level_7 and (used := self._used_bytes()) + needed > MEMORY:
+            self._lua.gccollect()  # each collection only halves Lua's own buffers
+            if self._used_bytes() >= used:
+                break
 
     def _load(self, name: str) -> Any:
         """Compile one of this package's Lua files into a function."""
@@ -288,6 +304,9 @@ class LuaEngine:
         if self._level > 3 and not self._at_level_4:
             self._enable_level_4()
             self._at_level_4 = True
+        if self._level > 6 and not self._at_level_7:
+            self._enable_level_7()
+            self._at_level_7 = True
         self._notifier = None if db is None else db.databases.notifier
         self._calls = None if db is None else db.databases.calls
         self._caller = None if db is None else db.databases.caller
@@ -321,9 +340,7 @@ class LuaEngine:
 
     def library(self, text: bytes) -> Library:
         """Run a library's source code to register its functions.  Raises CommandError."""
-        run = self._compile_library(text[text.index(b"\n") :])
-        if isinstance(run, tuple):
-            raise CommandError(Failure(f"ERR Error compiling function: {text_of(run[1])}"))
+        run = self._compiled_library(text)
         self._begin(None, True)
         returned = self._find_functions(run)
         self._raise_if_aborted()
@@ -334,7 +351,15 @@ class LuaEngine:
             LibraryFunction(name, description or None, frozenset(flags.decode().split(",")))
             for name, description, flags in zip(*[iter(parts)] * 3, strict=True)
         ]
-        return Library(text, run, {each.name: each for each in functions})
+        return Library(text, {each.name: each for each in functions})
+
+    def _compiled_library(self, text: bytes) -> Any:
+        if (run := self._libraries.get(text)) is None:
+            run = self._compile_library(text[text.index(b"\n") :])
+            if isinstance(run, tuple):
+                raise CommandError(Failure(f"ERR Error compiling function: {text_of(run[1])}"))
+            self._libraries.put(text, run, len(text))
+        return run
 
     def call(
         self,
@@ -350,9 +375,9 @@ class LuaEngine:
         The first `keys` items of `args` are key names.  If `reads` is set, the function may not
         write.
         """
-        given = self._lua.table_from(args)
+        run, given = self._compiled_library(library.text), self._lua.table_from(args)
         self._begin(db, reads, "allow-oom" in library.functions[name].flags)
-        return self._finish(self._call(library.run, name, keys, given))
+        return self._finish(self._call(run, name, keys, given))
 
     # -- the functions that scripts call --
 
@@ -437,7 +462,7 @@ class LuaEngine:
         if self._budget < 0:
             return TOO_LONG, STOPPED
         if self._lua.get_memory_used() + size > MEMORY:
-            self._scripts.clear()  # as in `_kilobytes`
+            self._free_memory(size)
             self._lua.gccollect()
             if self._lua.get_memory_used() + size > MEMORY:
                 return TOO_LARGE, STOPPED

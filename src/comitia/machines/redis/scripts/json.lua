@@ -534,4 +534,9 @@ local function hasten()
   value_there = usual_value
 end
 
-return cjson, reset, settings, hasten
+-- Free what the last call has left.
+local function forget()
+  text = ""
+end
+
+return cjson, reset, settings, hasten, forget

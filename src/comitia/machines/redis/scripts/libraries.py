@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import text_of
@@ -30,11 +30,9 @@ class LibraryFunction(NamedTuple):
 
 
 class Library(NamedTuple):
-    """A loaded function library: its source code, its compiled code and its functions."""
+    """A loaded function library: its source code and its functions."""
 
     text: bytes
-    run: Any
-    """The Lua function compiled from the text."""
     functions: Mapping[bytes, LibraryFunction]
 
 

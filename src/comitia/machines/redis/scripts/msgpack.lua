@@ -319,4 +319,9 @@ local function hasten()
   read = read_usual
 end
 
-return cmsgpack, hasten
+-- Free what the last call has left.
+local function forget()
+  text = ""
+end
+
+return cmsgpack, hasten, forget

@@ -5,7 +5,7 @@
 -- take long runs here in Lua, with the same algorithm and the same result.
 --
 -- Called with functions that raise errors at the script's line and convert integer arguments, and
--- the limits.  Returns the string functions, and a function that resets the budget.
+-- the limits.  Returns the string functions, a function that resets the budget, and `level_7`.
 
 local raise, expected, whole, limits = ...
 
@@ -376,4 +376,40 @@ function strings.gsub(given, pattern, replacement, most)
   return concat(out), count
 end
 
-return strings, function() left = limits.ways end
+-- Level 7 -----------------------------------------------------------------------------------------
+
+-- A hit in a cache saves instructions, and each member has run other scripts.  So each script now
+-- begins with empty caches, and these two replacements make a miss cheap.
+
+local ON_DEMAND = {}
+
+function ON_DEMAND.__index(test, code)
+  if code == nil then return false end -- the end of the text
+  test[code] = find(char(code), test.pattern) ~= nil
+  return test[code]
+end
+
+local function lazy_test_of(item)
+  tests[item] = tests[item] or setmetatable({pattern = "^" .. item}, ON_DEMAND)
+  return tests[item]
+end
+
+local function about_unparsed(pattern)
+  local facts = patterns[pattern]
+  if facts == nil then
+    if known >= 1000 then patterns, tests, known = {}, {}, 0 end
+    facts = {repeated = select(2, gsub(gsub(pattern, "%%.", "x"), "[%*%+%-%?]", ""))}
+    patterns[pattern], known = facts, known + 1
+  end
+  return facts
+end
+
+-- Switch to feature level 7; return a function that frees what the last script has left.
+local function level_7()
+  test_of, about, tests = lazy_test_of, about_unparsed, {}
+  return function()
+    if known > 0 then patterns, tests, known, text, parts = {}, {}, 0, "", nil end
+  end
+end
+
+return strings, function() left = limits.ways end, level_7

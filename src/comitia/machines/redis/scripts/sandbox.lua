@@ -290,7 +290,7 @@ function strings.rep(text, count)
   return rep(text, count)
 end
 
-local bounded, begin_matching = patterns(raise, expected, whole, limits)
+local bounded, begin_matching, patterns_level_7 = patterns(raise, expected, whole, limits)
 for name, value in next, bounded do strings[name] = value end
 strings.gfind = strings.gmatch
 
@@ -341,8 +341,8 @@ function threads.wrap(f)
 end
 
 local json_settings = {changed = false}
-local cjson, forget_settings, all_settings, hasten_json = json(raise, null, json_settings)
-local cmsgpack, hasten_msgpack = msgpack(raise, orderly, python.as_float, python.from_float)
+local cjson, forget_settings, all_settings, hasten_json, forget_json = json(raise, null, json_settings)
+local cmsgpack, hasten_msgpack, forget_msgpack = msgpack(raise, orderly, python.as_float, python.from_float)
 
 -- Pass on the results of a Python function, or raise its error, which follows a nil.
 local function given(first, ...)
@@ -843,7 +843,7 @@ local function charge(count)
   if steps > limits.steps then stop(limits.too_long) end
 end
 
-local encode, pack = writers(raise, null, all_settings, evenly_orderly, odd_key, charge, python.numbers)
+local encode, pack, forget_output = writers(raise, null, all_settings, evenly_orderly, odd_key, charge, python.numbers)
 
 local acl_check_cmd = redis.acl_check_cmd
 
@@ -919,6 +919,23 @@ end
 function engine.level_4()
   measure_copies()
   globals.pairs, inside.pairs = protected_pairs, protected_pairs
+end
+
+-- Level 7 -----------------------------------------------------------------------------------------
+
+-- Let nothing of this member's last script count towards the limits of the next one.
+function engine.level_7()
+  sethook()
+  local begin_counting, forget_patterns = begin, patterns_level_7()
+  function begin()
+    sethook() -- the last script's hook could add to `steps` after their reset
+    order = nil
+    forget_patterns()
+    forget_json()
+    forget_msgpack()
+    forget_output()
+    begin_counting()
+  end
 end
 
 -- Closing -----------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@
 -- Called with `raise`, which raises an error at the script's line, the value for null, the settings
 -- of cjson, `orderly`, which refuses tables whose order depends on addresses, `odd_key`, which
 -- finds keys of unwanted types, `charge`, which counts steps, and a function that packs numbers.
--- Returns the two encoders.
+-- Returns the two encoders, and `forget`.
 --
 -- All members must count the same steps.  So no traversal of a table ends early, or writes
 -- anything, until all keys are known to be neither tables nor functions, whose order varies.
@@ -340,4 +340,9 @@ local function pack(...)
   return written()
 end
 
-return encode, pack
+-- Free what the last call has left.
+local function forget()
+  if count > 0 then out, count, names = {}, 0, {} end
+end
+
+return encode, pack, forget
