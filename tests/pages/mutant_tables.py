@@ -80,4 +80,4 @@ def told(faults: tuple[str, ...]) -> str:
     if faults == ALL:
         return "all"
     whole = faults[: len(NETWORK)] == tuple(NETWORK)
-    return " ".join(("network", *faults[len(NETWORK) :]) if whole else faults)
+    return " ".join(("network", *faults[len(NETWORK) :]) if whole else faults) or "none"

@@ -13,6 +13,7 @@ import test_pbft_membership as members
 import test_pbft_read_only as reads
 import test_pbft_record as record
 import test_pbft_rules as rules
+import test_pbft_sizes as sizes
 import test_pbft_tentative as tentative
 from mutants_by_rule import dies_by, uniform
 
@@ -212,6 +213,22 @@ CASES: list[tuple[Mutant, Settings]] = [
             "pass",
         ),
         EARLY,
+    ),
+    (
+        replaced(
+            "a NEW-VIEW carries every valid VIEW-CHANGE, however large",
+            select=lambda self, messages, decide, out: messages if decide(messages) else (),
+        ),
+        lying("oversize", steps=3000, faults=(), clients=1),
+    ),
+    (
+        edited(
+            "with MACs, a backup keeps the padding of a PRE-PREPARE",
+            R.on_pre_prepare,
+            "unpadded(pre_prepare)",
+            "pre_prepare",
+        ),
+        lying("oversize", faults=(), options={"authenticator": "macs"}),
     ),
 ]
 
@@ -421,6 +438,15 @@ BY_RULE = [
             "if True:",
         ),
         partial(large.test_a_large_request_finds_its_place, "signatures", 7, [10]),
+    ),
+    (
+        edited(
+            "a batch that nobody has accepted counts as accepted in view -1",
+            R.choose_one,
+            "batch_digest in each and each[batch_digest]",
+            "each.get(batch_digest, -1)",
+        ),
+        sizes.test_with_macs_a_negative_view_does_not_carry_an_invented_batch_into_the_next,
     ),
 ]
 

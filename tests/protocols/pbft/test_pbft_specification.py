@@ -17,6 +17,8 @@ ALLOWED = {
     "who has lost its disk goes on in any view": "no specification speaks of lost disks",
     "a client believes f + 1 tentative replies": CLIENTS,
     "what was executed early is never taken back": CLIENTS,
+    "a NEW-VIEW carries every valid VIEW-CHANGE, however large": "it does not speak of sizes",
+    "with MACs, a backup keeps the padding of a PRE-PREPARE": "it does not speak of sizes",
 }
 
 

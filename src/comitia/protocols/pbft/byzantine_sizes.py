@@ -38,7 +38,7 @@ MOST_ITEMS: Final = 1 << 16
 Path = tuple[str | int, ...]
 """Leads to a field, by names in records and by indexes in tuples and unions."""
 
-type_of: Callable[[type[Message]], types.Type] = cache(types.type_info)
+type_of: Callable[[Any], types.Type] = cache(types.type_info)
 
 
 def fields_of(kind: type[Message]) -> tuple[Path, ...]:
