@@ -26,6 +26,8 @@ VALUE_BYTES: Final = 14
 """Digests and signatures make the values of correct messages about this long, on average."""
 UNWEIGHED_BYTES: Final = 4 << 10
 """A message up to this size is cheap to decode, whatever it holds."""
+MAX_COUNTED_VALUES: Final = 1 << 18
+"""Counting is slower than decoding, so beyond this, each byte is taken for a value."""
 MAX_SYNC_MS: Final = 3_600_000.0
 LAST_EXPIRY_S: Final = float(1 << 37)
 """A date in the year 6325, which Python can still print."""
@@ -36,7 +38,7 @@ def weight_of(message: bytes) -> int:
     if len(message) <= UNWEIGHED_BYTES:
         return len(message)
     try:
-        values = check_value_count(message, frames.LIMIT // VALUE_BYTES)
+        values = check_value_count(message, MAX_COUNTED_VALUES)
     except ValueError:  # the codec decides whether to refuse it
         values = len(message)
     return min(max(len(message), values * VALUE_BYTES), frames.LIMIT)
