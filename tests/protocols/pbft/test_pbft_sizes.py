@@ -126,6 +126,16 @@ def test_a_frame_full_of_the_shortest_requests_or_votes_has_not_too_many_values(
         assert MAX_MESSAGE_BYTES // m.encoded_bytes(each) * values < PROTOCOL.codec.max_values
 
 
+def test_a_view_change_of_short_entries_gives_no_new_view_too_many_values(monkeypatch):
+    monkeypatch.setattr("comitia.protocols.pbft.view_change_selection.MAX_VALUES", 6100)
+    node = make(2, (1, 2, 3, 4), authenticator="macs")
+    correct = m.UnsignedViewChange(1, 0, 0, (), (), 3)
+    dense = replace(correct, pre_prepared=((0, ()),) * 2000, replica=4)
+    for each in (correct, dense):
+        node.record_view_change(each)
+    assert node.smallest_that_fit([dense, correct]) == (correct,)
+
+
 def test_options_that_are_too_large_are_capped_with_a_warning():
     options = {"max_message_bytes": 8 << 20, "window": 1 << 20}
     node = make(1, (1, 2, 3, 4), **options)

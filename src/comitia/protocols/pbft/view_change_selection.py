@@ -10,7 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
+import msgspec
+
 from comitia.kernel import NodeId, Out
+from comitia.kernel.value_count import check_value_count
+from comitia.protocols.pbft.limits import MAX_VALUES
 from comitia.protocols.pbft.messages import (
     PROOF_BYTES,
     AnyViewChange,
@@ -24,6 +28,8 @@ from comitia.protocols.pbft.section import C, Decide, Section
 
 OUTLIER_TICKS = 2
 """After a quorum has asked for its view, the primary waits so long before it uses an outlier."""
+UNCOUNTED_BYTES = 4 << 10
+"""The values of so short a VIEW-CHANGE fit beside those of the PRE-PREPAREs."""
 
 
 class ViewChangeSelection(Section):
@@ -31,7 +37,19 @@ class ViewChangeSelection(Section):
 
     def record_view_change(self, message: AnyViewChange) -> None:
         self.view_changes = self.view_changes.set(message.replica, message)
-        self.view_change_sizes = self.view_change_sizes.set(message.replica, encoded_bytes(message))
+        self.view_change_sizes = self.view_change_sizes.set(message.replica, self.room_for(message))
+
+    def room_for(self, message: AnyViewChange) -> int:
+        """Return the bytes of a NEW-VIEW that `message` uses up.
+
+        With MACs, no proof keeps a liar from listing short entries, with which the NEW-VIEW would
+        have more values than a replica decodes.  So they count in proportion to that limit.
+        """
+        size = encoded_bytes(message)
+        if not self.by_macs or size <= UNCOUNTED_BYTES:
+            return size
+        values = check_value_count(msgspec.msgpack.encode(message), size)
+        return max(size, values * self.largest_message // MAX_VALUES)
 
     def credible_size(self, sizes: Iterable[int], own: int) -> int:
         """Return the largest of the members' `sizes` that a correct replica certainly reaches."""
