@@ -31,7 +31,7 @@ from comitia.system.ports import free_block
 pytestmark = [pytest.mark.usefixtures("patience"), pytest.mark.timeout(900)]
 
 SERVICES = ("etcd", "zookeeper", "sql", "couchdb")
-BOTH_RELEASES = pytest.mark.parametrize("release", [BEFORE_THIS_LEVEL, "16cc166"])
+EACH_RELEASE = pytest.mark.parametrize("release", [BEFORE_THIS_LEVEL, "39321dc", "16cc166"])
 
 
 class AllServices:
@@ -133,6 +133,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path):
                 (BEFORE_THIS_LEVEL, "multipaxos", "memory", "held"),
                 (BEFORE_THIS_LEVEL, "viewstamped", "disk", "previous"),
                 (BEFORE_THIS_LEVEL, "zab", "memory", "previous"),
+                ("39321dc", "raft", "memory", "previous"),
                 ("16cc166", "raft", "disk", "previous"),
                 ("16cc166", "raft", "memory", "held"),
                 ("16cc166", "multipaxos", "memory", "previous"),
@@ -163,7 +164,7 @@ def test_all_services_go_back_with_what_was_written_meanwhile(
 
 
 @pytest.mark.campaign
-@BOTH_RELEASES
+@EACH_RELEASE
 def test_one_member_holds_the_level_until_it_restarts_without_the_setting(
     release: str, cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -208,7 +209,7 @@ def test_members_of_the_release_stop_one_that_asks_for_a_lower_level(
 
 
 @pytest.mark.campaign
-@BOTH_RELEASES
+@EACH_RELEASE
 def test_backups_of_either_version_give_a_cluster_that_can_go_back(
     release: str, cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -236,7 +237,7 @@ def test_backups_of_either_version_give_a_cluster_that_can_go_back(
 
 
 @pytest.mark.campaign
-@BOTH_RELEASES
+@EACH_RELEASE
 @pytest.mark.parametrize("protocol", ["caspaxos", "abd", "pbft"])
 def test_registers_and_byzantine_replicas_go_back(
     release: str, protocol: str, cluster: LocalCluster, tmp_path: Path
