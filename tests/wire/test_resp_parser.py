@@ -195,6 +195,24 @@ def test_hiredis_parses_long_commands_and_values_that_end_like_headers(values, m
     assert fed(bulk_command(command) * 2) == ([command] * 2, None)
 
 
+@pytest.mark.parametrize("falsy", [b"", b":0\r\n", b"#f\r\n", b",0\r\n"])
+@pytest.mark.parametrize("rest", [b"*2\r\n$3\r\nDEL\r\n$1\r\n", b"*2\r\n$3\r\nDEL\r\n$15\r\n"])
+def test_no_input_of_one_connection_reaches_another(falsy: bytes, rest: bytes) -> None:
+    fed(b"+\r\n" + falsy + rest)
+    assert fed(bulk_command([b"PING"])) == ([[b"PING"]], None)
+
+
+def test_another_thread_may_parse_at_any_time() -> None:
+    others = []
+    sys.setprofile(lambda *_: others.append(fed(bulk_command([b"TIME"]))))
+    try:
+        own = fed(bulk_command([b"PING"]))
+    finally:
+        sys.setprofile(None)
+    assert own == ([[b"PING"]], None)
+    assert others and all(each == ([[b"TIME"]], None) for each in others)
+
+
 def test_the_longest_value_there_may_be_is_read() -> None:
     command = [b"SET", b"k" * 1000, bytes(MAX_BULK)]
     data = bulk_command(command)

@@ -82,8 +82,9 @@ def _announces_too_much(data: bytes) -> bool:
 class RequestParser:
     """Parses the byte stream of one connection into commands."""
 
-    # One reader for all connections: it keeps no state between two calls.
-    _reader: ClassVar[hiredis.Reader] = hiredis.Reader()
+    # All connections and threads share these.  A reader comes back only if its input ended with a
+    # complete reply: any rest would become a command of the next client, with that one's rights.
+    _empty_readers: ClassVar[list[hiredis.Reader]] = []
 
     def __init__(self) -> None:
         self.error: ProtocolError | None = None
@@ -118,24 +119,28 @@ class RequestParser:
         """
         if _announces_too_much(data):
             return None
-        reader = self._reader
+        try:
+            reader = self._empty_readers.pop()
+        except IndexError:
+            reader = hiredis.Reader()
         try:
             reader.feed(data)
             first = reader.gets()
             if type(first) is list and first and not reader.has_data():
                 b"".join(first)  # hiredis accepts any reply; a command is a non-empty list of bytes
+                self._empty_readers.append(reader)
                 return [first]
             # Append a sentinel: it is parsed on its own only if everything before it is complete.
+            # A client can imitate it, so this reader is not used again.
             reader.feed(b"+\r\n")
             commands = [] if first is False else [first]
             commands.extend(iter(reader.gets, False))
-            if commands and commands.pop() == b"":
+            if commands and commands.pop() == b"" and not reader.has_data():
                 b"".join(chain.from_iterable(commands))
                 if all(commands) and set(map(type, commands)) <= _LISTS:
                     return commands
         except (hiredis.ProtocolError, TypeError):
-            commands = []
-        RequestParser._reader = hiredis.Reader()
+            return None
         return None
 
     def _slow(self, data: bytes) -> list[Command]:
