@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from comitia.system import bounded_collector
-from comitia.system.bounded_collector import BURST_BYTES, BURST_S, FREEZE_AFTER_S, WORK_S
+from comitia.system.bounded_collector import BURST_BYTES, BURST_S, FREEZE_AFTER_S, LONG_S, WORK_S
 from comitia.system.gc import paused
 
 
@@ -32,6 +32,7 @@ def test_a_pause_that_begins_as_another_ends_leaves_the_collector_on(monkeypatch
         (WORK_S / 2, 0, 0, []),
         (WORK_S, 0, FREEZE_AFTER_S / 2, ["all"]),
         (WORK_S, 0, 2 * FREEZE_AFTER_S, ["all", "freeze"]),
+        (WORK_S, 0, 2 * LONG_S, ["all", "freeze"]),
         (WORK_S, 2 * BURST_BYTES, 0, ["young", "freeze"]),
         (2 * BURST_S, 0, 0, ["young", "freeze"]),
     ],
@@ -58,3 +59,8 @@ def test_a_member_freezes_what_would_make_its_collections_long(
     collector.collect_if_due()
     collector.collect_if_due()
     assert calls == expected
+    for first_call in ("young" if collection_s > LONG_S else "all", "all"):
+        calls.clear()
+        used.cpu_s += 2 * WORK_S
+        collector.collect_if_due()
+        assert calls[0] == first_call

@@ -3,7 +3,7 @@
 A collection examines all objects that are not frozen.  Once that takes `FREEZE_AFTER_S`, the
 survivors are frozen.  So a collection takes at most that long, plus the time for the objects of
 about one second of work.  A cycle stays for ever only if it was in use at a freeze, or if it ended
-during a burst.  ADR 22 has the figures, and the reasons against a full collection.
+during a burst or after a long collection.  ADR 22 has the figures, and one exception to the bound.
 """
 
 from __future__ import annotations
@@ -24,6 +24,12 @@ WORK_S: Final = 0.8
 """A collection is due once the process has used this much CPU time since the last one."""
 FREEZE_AFTER_S: Final = 0.01
 """The survivors of a collection are frozen if it has used this much CPU time."""
+LONG_S: Final = 0.03
+"""After a collection of this length, the next one is replaced by a freeze.
+
+Before Python 3.14, a collection untracks each dictionary that holds no container, so no freeze
+covers it.  A short-lived container tracks it again, and every collection would examine its keys.
+"""
 BURST_S, BURST_BYTES = 3.0, 16 << 20
 """After this much CPU time or growth, as for a long command or a snapshot, the new objects may be
 too many to examine.  They are frozen instead.
@@ -34,6 +40,7 @@ class BoundedCollector:
     """Takes the place of Python's full collections in a process that only runs a member."""
 
     def __init__(self) -> None:
+        self._last_collection_s = 0.0
         self._start_period()
 
     def _start_period(self) -> None:
@@ -54,11 +61,14 @@ class BoundedCollector:
         worked_s = time.process_time() - self._cpu_s
         if worked_s < WORK_S or not gc.isenabled():
             return
-        if worked_s > BURST_S or resident_bytes(os.getpid()) - self._bytes > BURST_BYTES:
+        is_burst = worked_s > BURST_S or resident_bytes(os.getpid()) - self._bytes > BURST_BYTES
+        if is_burst or self._last_collection_s > LONG_S:
             freeze()
+            self._last_collection_s = 0.0
         else:
             began_s = time.thread_time()
             gc.collect()
-            if time.thread_time() - began_s > FREEZE_AFTER_S:
+            self._last_collection_s = time.thread_time() - began_s
+            if self._last_collection_s > FREEZE_AFTER_S:
                 gc.freeze()
         self._start_period()
