@@ -241,7 +241,8 @@ class Leader:
         Raises Refused and LeadershipLost.
         """
         async with self._deciding:
-            if self._lost:
+            # A request that has waited for a server may outlast this leader's term.
+            if self._lost or self._log.machine.state.claim != self._claim:
                 raise LeadershipLost
             answer = ask(self.planner())
             decision = answer.decision if isinstance(answer, Plan) else answer
