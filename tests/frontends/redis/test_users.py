@@ -99,6 +99,15 @@ def test_hello_tells_nothing_before_it_knows_who_asks(
     assert peer.call(bulk_command([b"GET", b"x"])).startswith(b"-NOAUTH")
 
 
+def test_a_new_name_has_neither_whitespace_nor_a_null_character(client: Connect) -> None:
+    admin = client()
+    for character in " \t\n\v\f\r\0":
+        with pytest.raises(redis.ResponseError, match="can't contain spaces or null"):
+            admin.execute_command("ACL", "SETUSER", f"ann{character}")
+    admin.execute_command("ACL", "SETUSER", r"domain\007")
+    assert sorted(admin.acl_users()) == ["default", r"domain\007"]
+
+
 def test_a_user_does_what_its_rules_say_and_nothing_else(client: Connect) -> None:
     admin = client()
     admin.execute_command(

@@ -66,7 +66,8 @@ def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
 def setuser(connection: ClientState, args: Args) -> Action:
     """ACL SETUSER username [rule ...]"""
     name, access = args[2], connection.server.access
-    if b" " in name or b"\\0" in name or not name:
+    is_invalid = name.split() != [name] or b"\0" in name
+    if is_invalid and name not in access.all_users:  # version 1.0 could create some such users
         return Failure("ERR Usernames can't contain spaces or null characters")
     rules = [_with_hashed_password(rule) for rule in join_selectors(args[3:])]
     for rule in rules:
