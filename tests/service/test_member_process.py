@@ -43,6 +43,7 @@ members = []
 async def old_cycle_is_freed():
     bounded_collector.WORK_S = 0
     bounded_collector.FREEZE_AFTER_S = bounded_collector.LONG_S = 1e12
+    bounded_collector.TOO_LONG_S = 1e12
     bounded_collector.BURST_S = bounded_collector.BURST_BYTES = 1e12
     cycle = asyncio.Event()
     cycle.itself, reference = cycle, weakref.ref(cycle)

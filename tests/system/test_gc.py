@@ -6,7 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from comitia.system import bounded_collector
-from comitia.system.bounded_collector import BURST_BYTES, BURST_S, FREEZE_AFTER_S, LONG_S, WORK_S
+from comitia.system.bounded_collector import (
+    BURST_BYTES,
+    BURST_S,
+    FREEZE_AFTER_S,
+    LONG_S,
+    TOO_LONG_S,
+    WORK_S,
+)
 from comitia.system.gc import paused
 
 
@@ -33,6 +40,7 @@ def test_a_pause_that_begins_as_another_ends_leaves_the_collector_on(monkeypatch
         (WORK_S, 0, FREEZE_AFTER_S / 2, ["all"]),
         (WORK_S, 0, 2 * FREEZE_AFTER_S, ["all", "freeze"]),
         (WORK_S, 0, 2 * LONG_S, ["all", "freeze"]),
+        (WORK_S, 0, 2 * TOO_LONG_S, ["all", "freeze"]),
         (WORK_S, 2 * BURST_BYTES, 0, ["young", "freeze"]),
         (2 * BURST_S, 0, 0, ["young", "freeze"]),
     ],
@@ -63,4 +71,4 @@ def test_a_member_freezes_what_would_make_its_collections_long(
         calls.clear()
         used.cpu_s += 2 * WORK_S
         collector.collect_if_due()
-        assert calls[0] == first_call
+        assert calls[:1] == ([] if collection_s > TOO_LONG_S else [first_call])

@@ -1,4 +1,4 @@
-"""Frees the old reference cycles of a member, in pauses that do not grow with its data.
+"""Frees the old reference cycles of a member, as long as that needs only short pauses.
 
 A collection examines all objects that are not frozen.  Once that takes `FREEZE_AFTER_S`, the
 survivors are frozen.  So a collection takes at most that long, plus the time for the objects of
@@ -30,6 +30,10 @@ LONG_S: Final = 0.03
 Before Python 3.14, a collection untracks each dictionary that holds no container, so no freeze
 covers it.  A short-lived container tracks it again, and every collection would examine its keys.
 """
+TOO_LONG_S: Final = 0.1
+"""A collection of this length is the last one.  If containers appear only now and then among
+millions of strings, the freeze misses them, and every further pause could cause an election.
+"""
 BURST_S, BURST_BYTES = 3.0, 16 << 20
 """After this much CPU time or growth, as for a long command or a snapshot, the new objects may be
 too many to examine.  They are frozen instead.
@@ -59,7 +63,7 @@ class BoundedCollector:
     def collect_if_due(self) -> None:
         """Collect if the process has worked enough, and no thread has paused the collector."""
         worked_s = time.process_time() - self._cpu_s
-        if worked_s < WORK_S or not gc.isenabled():
+        if worked_s < WORK_S or not gc.isenabled() or self._last_collection_s > TOO_LONG_S:
             return
         is_burst = worked_s > BURST_S or resident_bytes(os.getpid()) - self._bytes > BURST_BYTES
         if is_burst or self._last_collection_s > LONG_S:
