@@ -116,6 +116,8 @@ class Ed25519(Record):
         return bytes(_signing_key(self.seed).sign(_digest(statement)).signature)
 
     def verify(self, signer: NodeId, statement: bytes, signature: bytes) -> bool:
+        if len(signature) != SIGNATURE_BYTES:
+            return False  # before the cache, which would keep it
         public = self.public_of(signer)
         return public is not None and _is_signed(public, _digest(statement), signature)
 
@@ -156,8 +158,6 @@ def _is_signed(public: bytes, digest: bytes, signature: bytes) -> bool:
     from nacl.bindings import crypto_sign_open
     from nacl.exceptions import CryptoError
 
-    if len(signature) != SIGNATURE_BYTES:
-        return False
     try:
         crypto_sign_open(signature + digest, public)
     except CryptoError:
