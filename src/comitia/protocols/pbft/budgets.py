@@ -13,6 +13,8 @@ from comitia.protocols.pbft.section import Section
 
 FREE_BYTES = 8 << 10
 """Less work than this costs about as much as receiving a message, and is not counted."""
+VERIFICATION_BYTES = 4 << 10
+"""The charge for verifying a signature, so that a budget allows about a thousand a second."""
 
 
 class Budgets(Section):

@@ -146,9 +146,11 @@ class NormalCase(Section):
     def on_prepare(self, src: NodeId, message: Prepare, out: Out) -> None:
         proof = self.prepared.get(message.sequence)
         late = proof is not None and proof.pre_prepare.view >= message.view
-        self.prepares = self.with_vote(self.prepares, src, message, late)
+        before, self.prepares = self.prepares, self.with_vote(self.prepares, src, message, late)
         if not late:
-            self.compare_prepares(message.sequence, out)
+            # The comparison may send messages, so a liar must not be able to repeat it.
+            if src == self.id or (self.prepares is not before and message.view == self.view):
+                self.compare_prepares(message.sequence, out)
             self.check(message.sequence, out)
 
     @received(Commit)

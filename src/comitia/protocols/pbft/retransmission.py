@@ -12,6 +12,9 @@ queued behind them, until the replicas believed the primary dead.
 
 from __future__ import annotations
 
+from itertools import pairwise
+from math import ceil
+
 from comitia._deprecated.members import old_members
 from comitia.kernel import NodeId, Out, fired, received, replace
 from comitia.protocols.pbft.keys import fingerprint
@@ -33,6 +36,10 @@ SOURCE_TICKS = 30
 
 MAX_RESENT_REQUESTS = 16
 """The most requests resent at once, the oldest first: many may wait in a view change."""
+MAX_RESENT_VOTES = 16
+"""The most batches whose votes are resent at one tick.  A faulty primary can give a whole window to
+one backup alone, whose peers would throttle it for so many votes.
+"""
 SAVED_TICKS = 10
 """The ticks between repeated SAVEDs, for replicas that cannot yet prove their snapshots."""
 KEYS_PER_TICK = 128
@@ -152,9 +159,9 @@ class CatchingUp(Section):
 
     def resend_pending_votes(self, out: Out) -> None:
         """Repeat this replica's votes for batches that are not executed yet."""
-        for sequence, proposal in self.accepted.items():
-            if sequence <= self.executed.sequence:
-                continue
+        pending = [item for item in self.accepted.items() if item[0] > self.executed.sequence]
+        groups = ceil(len(pending) / MAX_RESENT_VOTES)
+        for index, (sequence, proposal) in enumerate(pending):
             pre_prepare = proposal.pre_prepare
             if self.is_primary:
                 keys = [(request.client, request.timestamp) for request in proposal.batch]
@@ -163,7 +170,9 @@ class CatchingUp(Section):
                 )
                 if self.is_overdue(arrival, batch_bytes(proposal.batch)):
                     out.broadcast(self.others, proposal)
-            else:
+            if index // MAX_RESENT_VOTES != self.ticks % groups:
+                continue
+            if not self.is_primary:
                 self.send_prepare(pre_prepare, out)
             proof = self.prepared.get(sequence)
             if proof is not None and proof.pre_prepare.view == self.view:
@@ -260,7 +269,9 @@ class CatchingUp(Section):
         """Catch up by executing the committed batches that another replica has sent.  A commit
         certificate is valid whichever view this replica is in.
         """
-        if self.awaits_repair:
+        sequences = (each.commits[0].sequence for each in message.committed if each.commits)
+        # Each repetition of a sequence number would cost another verification.
+        if self.awaits_repair or any(earlier >= later for earlier, later in pairwise(sequences)):
             return
         executed_before = self.executed.sequence
         if self.by_macs:

@@ -215,10 +215,11 @@ class StateTransfer(Section):
         subject = sequence, snapshot_digest(message.executed, message.content)
         if any((vote.sequence, vote.digest) != subject for vote in message.proof):
             return False
+        first_votes = {vote.replica: vote for vote in reversed(message.proof[:MAX_PROOF_VOTES])}
         for members, keys in self.trusted_configurations:
             voters = {
                 vote.replica
-                for vote in message.proof[:MAX_PROOF_VOTES]
+                for vote in first_votes.values()
                 if vote.replica in members and self.is_signed_by(keys, vote)
             }
             if len(voters) > max_faulty(len(members)):

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, Table, fired, received
+from comitia.protocols.pbft.budgets import VERIFICATION_BYTES
 from comitia.protocols.pbft.messages import (
     BatchOrDigest,
     Digest,
     NewView,
+    Prepare,
     PrePrepare,
     Proposal,
     Stable,
@@ -70,7 +72,13 @@ class ViewChanges(Section):
             return  # `src` missed the NEW-VIEW, and its STATUS will show that
         if len(message.prepared) > self.options.window:
             return  # batches prepare only between the water marks
-        if not self.is_view_change(message):
+        if not self.has_budget(src, Prepare):
+            return
+        is_valid = self.is_view_change(message)
+        if not is_valid or message.view > self.view + 1:  # a liar can send any number of these
+            votes = sum(len(proof.prepares[: len(self.members)]) + 1 for proof in message.prepared)
+            self.spend(src, Prepare, votes * VERIFICATION_BYTES)
+        if not is_valid:
             if self.is_signed(message) and not all(map(self.is_complete, message.prepared)):
                 self.suspect(message.replica, "changes views with false proofs")
             return

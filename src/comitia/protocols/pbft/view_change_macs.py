@@ -28,6 +28,7 @@ from typing import TypeVar
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, NodeId, Out, received, replace
+from comitia.protocols.pbft.budgets import FREE_BYTES
 from comitia.protocols.pbft.messages import (
     DIGEST_BYTES,
     BatchOrDigest,
@@ -115,7 +116,10 @@ class AcknowledgedViewChanges(Section):
                 return
             self.record_view_change(message)
             self.view_change_digests = self.view_change_digests.set(src, message_digest)
-        out.broadcast(self.others, ViewChangeAck(message.view, src, message_digest, self.id))
+        # If this replica acknowledged a whole flood, the others would throttle it.
+        is_news = earlier is None or earlier.view < message.view <= self.view + 1
+        if is_news or self.spend(src, ViewChangeAck, max(self.tick_bytes, FREE_BYTES)):
+            out.broadcast(self.others, ViewChangeAck(message.view, src, message_digest, self.id))
         self.join_view_change(out)
         self.try_complete_view_change(out, src)
 

@@ -1,0 +1,113 @@
+"""A liar's cheap messages cause little work, and get no correct replica throttled by its peers."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+from test_pbft_rules import batch, pre_prepare, prepared, replica, view_change, votes, votes_for
+from test_pbft_sizes import EACH_WAY, World
+
+from comitia.kernel import replace
+from comitia.kernel.limits import MAX_MESSAGE_BYTES
+from comitia.node.transport.throttle import FRAMES_PER_S
+from comitia.protocols.pbft import Ed25519, Symbolic, public_key
+from comitia.protocols.pbft import messages as m
+from comitia.protocols.pbft.state_transfer import snapshot_digest
+
+pytestmark = pytest.mark.heavy
+
+
+@pytest.fixture
+def verified(monkeypatch):
+    """The signer of each signature that any replica verifies."""
+    signers, verify = [], Symbolic.verify
+
+    def counted(keys, signer, *rest):
+        signers.append(signer)
+        return verify(keys, signer, *rest)
+
+    monkeypatch.setattr(Symbolic, "verify", counted)
+    return signers
+
+
+def test_no_cache_keeps_a_padded_signature():
+    keys, padding = Ed25519.of(bytes(32), {-1: public_key(bytes(32))}), bytes(1 << 20)
+    references = sys.getrefcount(padding)
+    is_valid = keys.verify(-1, b"request", padding)
+    references_after = sys.getrefcount(padding)
+    assert not is_valid and references_after == references
+
+
+# Verifications.
+
+
+@EACH_WAY
+def test_a_catch_up_that_repeats_a_sequence_number_is_not_verified(authenticator, verified):
+    world = World(authenticator=authenticator)
+    forged = tuple(m.Commit(0, 1, m.NULL_DIGEST, id, bytes(64)) for id in (1, 3, 4))
+    for copies in (1, 100):
+        world.deliver((4, 2, m.CatchUp((m.Committed((), forged),) * copies)))
+    assert verified == [1]
+
+
+def test_the_proof_of_a_snapshot_gets_one_attempt_for_each_signer(verified):
+    executed = m.Executed(sequence=9)
+    proof = votes_for(m.Saved, 9, snapshot_digest(executed, b""), *[4] * 100)
+    assert not replica().is_vouched(m.State(executed, proof))
+    assert verified == [4]
+
+
+@pytest.mark.parametrize("is_valid", [False, True])
+def test_useless_view_changes_exhaust_only_the_budget_of_their_sender(is_valid, verified):
+    world = World()
+    *proofs, last = (prepared("x", sequence=number) for number in range(1, 13))
+    for view in range(2, 22):
+        ahead = view_change(4, *proofs, last, view=view)
+        false = view_change(4, *proofs, replace(last, prepares=()))
+        world.deliver((4, 2, ahead if is_valid else false))
+    assert verified.count(3) <= len(proofs) + 1, "those of one message"
+    world.deliver((3, 2, view_change(3, *proofs)))
+    assert 3 in world.nodes[2].view_changes
+    world.fire(2, "status")
+    world.deliver((4, 2, view_change(4, *proofs, view=30)))
+    assert world.nodes[2].view_changes[4].view == 30
+
+
+# Messages to third parties.
+
+
+@pytest.mark.parametrize("views", [[1] * 50, range(1, 51)])
+def test_a_flood_of_view_changes_causes_no_flood_of_acknowledgements(views):
+    world = World(authenticator="macs")
+    changes = [m.UnsignedViewChange(view, n, 0, (), (), 4) for n, view in enumerate(views)]
+    world.deliver(*((4, 2, each) for each in changes))
+    assert len(world.all_sent(m.ViewChangeAck, to=3)) == 2
+    world.fire(2, "status")
+    world.deliver((4, 2, changes[-1]))
+    assert world.all_sent(m.ViewChangeAck, to=3)[-1].digest == m.digest(changes[-1])
+
+
+def test_a_flood_of_prepares_causes_no_flood_of_exhibits():
+    world = World(audit_ms=1000)
+    world.tick()
+    world.deliver((1, 2, m.Proposal(pre_prepare(batch("x")), batch("x"))))
+    world.deliver((3, 2, *votes(m.Prepare, pre_prepare(batch("y")), 3)))
+    for view in (*[0] * 20, *range(20)):
+        world.deliver((1, 2, *votes(m.Prepare, pre_prepare(batch("x"), view), 1)))
+    assert len(world.all_sent(m.Exhibit, to=3)) == 2
+
+
+def test_a_backup_that_alone_has_a_window_of_batches_repeats_its_votes_in_turn():
+    world = World(frame=MAX_MESSAGE_BYTES)
+    node = world.nodes[2]
+    world.isolate(2)
+    sequences = range(1, node.window + 1)
+    world.deliver(*((1, 2, m.Proposal(pre_prepare((), 0, each), ())) for each in sequences))
+    world.sent.clear()
+    seconds = 2
+    for _ in range(seconds * 1000 // node.options.status_ms):
+        world.fire(2, "status")
+    repeated = [vote.sequence for vote in world.all_sent(m.Prepare, to=3)]
+    assert set(repeated) == set(sequences)
+    assert 2 * len(repeated) < seconds * FRAMES_PER_S, "there may be as many COMMITs"
