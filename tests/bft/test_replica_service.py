@@ -236,3 +236,11 @@ def test_a_client_that_keeps_asking_for_a_long_reply_must_wait(monkeypatch) -> N
         assert not throttle.holds_back(CLIENT)
         host.ask(ReplicaQuery(timestamp(1, 2)))
     assert throttle.holds_back(CLIENT)
+
+
+def test_the_throttle_counts_the_members_and_not_the_known_addresses(monkeypatch) -> None:
+    monkeypatch.setattr(Host.peers, "throttle", throttle := Throttle(lambda: 3))
+    host = Host(1)
+    assert throttle.max_faulty() == 1
+    host.node.members = tuple(range(1, 8))
+    assert throttle.max_faulty() == 2

@@ -46,6 +46,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.transport.throttle import Throttle
 from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.limits import max_faulty
 from comitia.protocols.pbft.messages import Attestation, Dispute, ReadOnly
 from comitia.protocols.pbft.record import Approve
 from comitia.service.absent_features import NoContentCheck
@@ -230,6 +231,10 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         node = host.node
         if isinstance(node, PbftReplica):
             self.agreement = self._keeper = RecordKeeper(host, node, self.machine, self)
+            # The address book may also list replicas that have left, or have yet to join.
+            self._throttle.max_faulty = lambda: max(
+                max_faulty(len(members)) for members, _ in node.trusted_configurations
+            )
         if isinstance(node, PbftReplica) and node.permits is is_authorized:
             self._voter = ReplicaVoter(host, node, self.machine)
             self._certifier = LevelCertifier(host, node, self)
