@@ -183,8 +183,8 @@ class TransactionProcess(MemberApplication):
             await self._member.start(self._listen)
         except BaseException:
             self._closed = True
-            self._listen.close()
-            await self._member.close()
+            with contextlib.closing(self._listen):  # last, since the event loop may be watching it
+                await self._member.close()
             raise
 
     async def close(self) -> None:

@@ -13,7 +13,7 @@ from comitia.node.storage.wal_segment import CorruptLog
 from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.node.transport.address_book import AddressBookError
 from comitia.system.ports import free_ports
-from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, Participant
+from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, OutdatedDisk, Participant
 
 
 class Slow:
@@ -218,5 +218,30 @@ def test_participants_with_certificates_commit_together_and_ignore_one_without(
         finally:
             for party in parties:
                 await party.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.heavy
+def test_a_refused_start_names_the_cause_and_frees_port_and_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.node.disk_admission.FIRST_ANSWERS_S", 60)
+    members = {id: f"127.0.0.1:{port}" for id, port in enumerate(free_ports(2), 1)}
+
+    async def started(id: int, directory: str) -> Participant:
+        party = Participant(id, members, tmp_path / directory, Slow())
+        await party.start()
+        return party
+
+    async def main() -> None:
+        witness = await started(1, "witness")
+        try:
+            for _ in range(2):
+                await (await started(2, "mounted")).close()
+                with pytest.raises(OutdatedDisk, match="n2 has a new directory"):
+                    await started(2, "empty")
+        finally:
+            await witness.close()
 
     asyncio.run(main())
