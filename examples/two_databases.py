@@ -112,8 +112,8 @@ def atomically(decisions: Decisions, engines: Mapping[str, Engine]) -> Iterator[
     with ExitStack() as stack:
         connections = [stack.enter_context(engine.connect()) for engine in engines.values()]
         branches = [each.begin_twophase(f"{name}_{n}") for n, each in enumerate(connections)]
-        yield connections
         try:
+            yield connections
             for branch in branches:
                 # PostgreSQL answers the PREPARE of a failed transaction with a silent rollback.
                 branch.connection.exec_driver_sql("SELECT 1")
@@ -128,8 +128,10 @@ def atomically(decisions: Decisions, engines: Mapping[str, Engine]) -> Iterator[
                     branch.connection.invalidate()
         except BaseException as error:
             error.add_note(f"the transaction is {name}")
+            # `close` would roll back what may be committed.  After a deadlock in MariaDB it would
+            # fail, and hide the cause.  The servers roll back whatever is not prepared.
             for connection in connections:
-                connection.invalidate()  # `close` would roll back what may be committed
+                connection.invalidate()
             raise
 
 

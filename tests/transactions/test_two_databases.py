@@ -10,6 +10,8 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
@@ -173,7 +175,7 @@ def test_the_commands_of_the_example_pay_unless_a_database_refuses(banks):
         for amount, output in (("30", "paid\n"), ("-500", "")):
             with banks.running(banks.example.__file__, "pay", amount) as payment:
                 assert payment.stdout.read() == output
-            assert banks.balances() == PAID
+            wait(lambda: banks.balances() == PAID, "free rows")
         assert resolver.poll() is None
 
 
@@ -245,3 +247,29 @@ def test_an_error_that_the_application_ignores_in_postgresql_aborts_both(banks):
     with pytest.raises(banks.example.DBAPIError, match="transaction is aborted"):
         pay()
     assert banks.settled() == UNCHANGED
+
+
+def test_the_victim_of_a_deadlock_in_mariadb_learns_the_cause_and_can_pay_again(banks):
+    mariadb = banks.engines["BANK_B"]
+    both_have_read = threading.Barrier(2, timeout=60)
+
+    def read_and_write():
+        with banks.example.atomically(banks.decisions, {"BANK_B": mariadb}) as (bank,):
+            bank.exec_driver_sql("SELECT balance FROM account LOCK IN SHARE MODE")
+            both_have_read.wait()
+            bank.exec_driver_sql("UPDATE account SET balance = balance + 1")
+
+    with ThreadPoolExecutor(2) as pool:
+        attempts = [pool.submit(read_and_write) for _ in range(2)]
+    (error,) = filter(None, (each.exception() for each in attempts))
+    assert "Deadlock found" in str(error)
+    for _ in range(3):  # on each connection of the pool
+        banks.example.pay(banks.decisions, banks.engines, 10)
+    assert banks.settled() == [70, 131]
+
+
+@pytest.mark.parametrize("writer", [0, 1])
+def test_a_branch_may_write_nothing(banks, writer):
+    with banks.example.atomically(banks.decisions, banks.engines) as connections:
+        connections[writer].exec_driver_sql("UPDATE account SET balance = 1")
+    assert banks.settled()[writer] == 1
