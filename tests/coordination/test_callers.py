@@ -10,6 +10,7 @@ from functools import partial
 from multiprocessing.pool import ThreadPool
 
 import pytest
+from timeouts import wait
 
 import comitia
 
@@ -88,6 +89,20 @@ def test_a_block_that_ends_in_another_thread_frees_its_own_place(member, connect
         with semaphore as second:
             end()
             assert first.lost and not second.lost
+
+
+@pytest.mark.parametrize("in_same_thread", [True, False])
+def test_a_job_that_has_lost_does_not_free_the_next_one(member, connect, attentive, in_same_thread):
+    session = connect(member)
+    lock = session.lock("x", wait=60)
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(lock.acquire).result()
+        session._runtime.exit_cleanup()()  # the servers end the session
+        wait(lambda: first.lost, "the loss")
+        second = pool.submit(lock.acquire).result()
+        with pytest.raises(comitia.Lost):
+            pool.submit(lock.release).result() if in_same_thread else lock.release()
+    assert not second.lost
 
 
 def test_a_session_keeps_nothing_of_past_locks(member, connect):

@@ -424,6 +424,9 @@ class DistributedLock:
             entered = [each for each in here if block and each._caller.has_entered_at(block)]
             own = [each for each in here if (each._caller.thread, each._caller.task) == who]
             here = entered or own or here
+            if not (entered or (own and task)):
+                # The caller may be any of them, and one that has lost must not free its successor.
+                here = [each for each in here if each.lost and not each.forked] or here
         return here[-1]
 
     def _mark_released(self, held: HeldLock) -> Lost | None:
