@@ -99,6 +99,11 @@ DAEMONS = {
 session.lead('x').acquire()
 threading.Thread(target=lambda: print('held', flush=True) or rest(), daemon=True).start(); rest()
 """,
+    "runs only the standard library": """
+session.lead('x').acquire()
+threading.Thread(target=time.sleep, args=[600], daemon=True).start()
+print('held', flush=True); rest()
+""",
 }
 
 
@@ -117,6 +122,38 @@ def test_after_ctrl_c_a_lock_lasts_as_long_as_a_daemon_thread(
         finally:
             process.send_signal(signal.SIGUSR1)
     session.lead("x").acquire(wait=60)  # long before it expires
+
+
+IDLE_THREADS = """
+from concurrent.futures import ThreadPoolExecutor
+from comitia.coordination.shutdown import others_may_work
+(pool := ThreadPoolExecutor()).submit(int).result()
+with session.lock('x'):
+    print('held', flush=True)
+    sys.exit(all(time.sleep(0.1) or others_may_work(set()) for _ in range(300)))
+"""
+FORK_BEFORE_EXEC = """
+def fork_and_exec(*words, execv=os.execv, parent=os.getpid()):
+    if os.fork():  # as a pool does, whose workers have got the signal too
+        execv(*words)
+    for _ in range(600):
+        time.sleep(0.1 * (os.getppid() == parent))
+    os._exit(0)
+os.execv = fork_and_exec
+"""
+
+
+@pytest.mark.slow
+def test_neither_the_sessions_thread_nor_an_idle_pool_delays_the_release(member: str) -> None:
+    with start(member, IDLE_THREADS) as process:
+        assert process.wait(60) == 0
+
+
+@pytest.mark.slow
+def test_a_signal_ends_a_program_that_forks_meanwhile(member: str) -> None:
+    with start(member, THREAD, FORK_BEFORE_EXEC) as process:
+        process.terminate()
+        assert process.wait(30) == -signal.SIGTERM
 
 
 GREENLETS = """

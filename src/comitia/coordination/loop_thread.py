@@ -67,10 +67,12 @@ class LoopThread:
 
     def _start_thread(self) -> None:
         self.loop: asyncio.AbstractEventLoop = DialerLoop()
-        self._thread = threading.Thread(
-            target=self.loop.run_forever, name="comitia session", daemon=True
-        )
+        self._thread = threading.Thread(target=self._run_loop, name="comitia session", daemon=True)
         self._thread.start()
+
+    def _run_loop(self) -> None:
+        """By this frame, `shutdown` tells the thread from those of the program."""
+        self.loop.run_forever()
 
     def run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
         """Schedule `coroutine` in this loop, and return a future for its result."""

@@ -40,6 +40,8 @@ PIPE_BYTES = 1 << 16
 
 _OWN_PACKAGES = ("comitia", "kazoo")
 """Their threads serve sessions and members, and do not work under the program's locks."""
+_IDLE_WORKER = "concurrent.futures.thread", "_worker"
+"""The function in which an executor's thread waits for a job."""
 _CLEANUP_PROGRAM = (
     "import sys; sys.path[:] = {path!r}; "
     "from comitia.coordination.shutdown import run_cleanups; run_cleanups({pipe}, {number})"
@@ -81,12 +83,12 @@ def unregister_owner(owner: LockOwner) -> None:
 def others_may_work(holders: set[int]) -> bool:
     """Return whether another thread may be using the locks that the threads `holders` acquired.
 
-    A holder may have passed its work on, so every thread that runs the program's code counts.
+    A holder may have passed its work on, so every thread of the program counts.
     """
     if threads_are_greenlets():  # nothing lists them
         return True
     others = sys._current_frames()
-    del others[threading.get_ident()]
+    others.pop(threading.get_ident(), None)  # eventlet's IDs are not those of threads
     return any(thread in holders or _runs_program(frame) for thread, frame in others.items())
 
 
@@ -94,7 +96,10 @@ def _runs_program(frame: FrameType) -> bool:
     modules = (str(each.f_globals.get("__name__")) for each, _ in walk_stack(frame))
     packages = (each.partition(".")[0] for each in modules)
     beyond_stdlib = [each for each in packages if each not in sys.stdlib_module_names]
-    return bool(beyond_stdlib) and beyond_stdlib[-1] not in _OWN_PACKAGES
+    if beyond_stdlib:
+        return beyond_stdlib[-1] not in _OWN_PACKAGES
+    # The standard library works for the program too, as in `Thread(target=shutil.copytree)`.
+    return (frame.f_globals["__name__"], frame.f_code.co_name) != _IDLE_WORKER
 
 
 def _on_exit(owner: LockOwner) -> None:
@@ -189,12 +194,14 @@ def _cleanup_command(pipe: int, number: int) -> list[str]:
 
 
 def run_cleanups(pipe: int, number: int) -> None:
-    """The cleanup program: wait until `pipe` is closed, and run the functions that it carries.
+    """The cleanup program: run the functions in `pipe`, and terminate with the signal `number`.
 
-    Then terminate with the signal `number`, unless that is 0.
+    If `number` is 0, this is a child, which first waits until its parent's exit closes `pipe`.
     """
     with os.fdopen(pipe, "rb") as file:
-        cleanups = pickle.loads(file.read())  # noqa: S301 - from this process or its parent
+        cleanups = pickle.load(file)  # noqa: S301 - from this process or its parent
+        if not number:
+            file.read()
     working = [threading.Thread(target=cleanup, daemon=True) for cleanup in cleanups]
     for thread in working:
         thread.start()
