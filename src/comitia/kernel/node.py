@@ -224,7 +224,7 @@ class Node:
     also crashes the node between these writes.
     """
 
-    largest_message: int = MAX_MESSAGE_BYTES
+    largest_message = MAX_MESSAGE_BYTES  # an annotation would make it part of the shown state
     """The most bytes in an encoded message.  The simulator checks this, and may scale it down."""
 
     id: NodeId
