@@ -23,6 +23,12 @@ def test_values_of_every_width_are_counted_exactly():
         check_value_count(encode(values), count - 1)
 
 
+@pytest.mark.parametrize("data", [encode({}), b"\xc5\0\0", b"\xdc\0\0", b"\xdc\0\x40" * 2])
+def test_maps_needlessly_long_forms_and_too_many_announced_items_are_refused(data):
+    with pytest.raises(ValueError, match=r"no record has|more than 100"):
+        check_value_count(data, 100)
+
+
 def test_a_codec_takes_long_values_and_refuses_many():
     codec = Codec("nested", 1, [Nested], max_values=100)
     long = Nested(((b"\x9f" * 1000,),))

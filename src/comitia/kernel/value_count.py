@@ -8,39 +8,46 @@ from __future__ import annotations
 
 from typing import Final
 
-_ARRAYS: Final = {0xDC: 2, 0xDD: 4}
-_STRINGS: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
-"""By first byte, the width of the length that follows it."""
-_SHORT_ARRAYS: Final = range(0x90, 0xA0)
-_SCALARS: Final = {
-    **dict.fromkeys((*range(0x80), *range(0xE0, 0x100), 0xC0, 0xC2, 0xC3), 0),
-    **{0xA0 + length: length for length in range(32)},
-    **dict(zip(range(0xCA, 0xD4), (4, 8, 1, 2, 4, 8, 1, 2, 4, 8), strict=True)),
+_FIXED: Final = {
+    **dict.fromkeys((*range(0x80), *range(0x90, 0xA0), *range(0xE0, 0x100), 0xC0, 0xC2, 0xC3), 1),
+    **{0xA0 + length: 1 + length for length in range(32)},
+    **dict(zip(range(0xCA, 0xD4), (5, 9, 2, 3, 5, 9, 2, 3, 5, 9), strict=True)),
 }
-"""By first byte, how many bytes follow it."""
+_STEPS: Final = tuple(_FIXED.get(first, 0) for first in range(256))
+"""By first byte, the distance to the next value or an array's first item; 0 if a length follows."""
+_SHORT_STRINGS: Final = 0xC4, 0xD9
+_LONG_ARRAYS: Final = 0xDC, 0xDD
+_WIDTHS: Final = {0xC5: 2, 0xC6: 4, 0xDA: 2, 0xDB: 4, 0xDC: 2, 0xDD: 4}
+"""By the first byte of a long string or array, the width of its length."""
+_MIN_LONG_ARRAY, _MIN_LONG_STRING = 16, 256
 
 
 def check_value_count(data: bytes, limit: int) -> int:
     """Return the number of values in `data`.
 
-    Raises ValueError if it has more than `limit`, or a map or an extension type.
+    Raises ValueError if it has more than `limit`, or a map or an extension type.  It also refuses a
+    short value in the form of a long one, which msgspec never writes and which is slow to count.
     """
-    position, visited, announced = 0, 0, 1
-    while visited < announced and position < len(data):
-        first = data[position]
-        position += 1
-        visited += 1
-        if first in _SCALARS:
-            position += _SCALARS[first]
-        elif first in _SHORT_ARRAYS:
-            announced += first - _SHORT_ARRAYS.start
-        elif width := _STRINGS.get(first):
-            position += width + int.from_bytes(data[position : position + width])
-        elif width := _ARRAYS.get(first):
-            announced += int.from_bytes(data[position : position + width])
-            position += width
+    position = announced = 0
+    for count in range(limit + 1):
+        try:
+            if step := _STEPS[first := data[position]]:
+                position += step
+                continue
+            if first in _SHORT_STRINGS:
+                position += 2 + data[position + 1]
+                continue
+        except IndexError:  # the end; comparing each position with it would take longer
+            return count
+        start = position + 1
+        position = start + _WIDTHS.get(first, 0)
+        length = int.from_bytes(data[start:position])
+        if first in _LONG_ARRAYS and length >= _MIN_LONG_ARRAY:
+            announced += length
+            if announced > limit:  # the decoder allocates an array before it reads the items
+                break
+        elif length >= _MIN_LONG_STRING:
+            position += length
         else:
-            raise ValueError(f"no record has a value of type {first:#x}")
-        if announced > limit:
-            raise ValueError(f"more than {limit} values")
-    return announced
+            raise ValueError(f"no record has a value of type {first:#x} and length {length}")
+    raise ValueError(f"more than {limit} values")
