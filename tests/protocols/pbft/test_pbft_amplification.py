@@ -13,6 +13,7 @@ from comitia.kernel.limits import MAX_MESSAGE_BYTES
 from comitia.node.transport.throttle import FRAMES_PER_S
 from comitia.protocols.pbft import Ed25519, Symbolic, public_key
 from comitia.protocols.pbft import messages as m
+from comitia.protocols.pbft.normal_case import MAX_BATCH_REQUESTS
 from comitia.protocols.pbft.state_transfer import snapshot_digest
 
 pytestmark = pytest.mark.heavy
@@ -72,6 +73,61 @@ def test_useless_view_changes_exhaust_only_the_budget_of_their_sender(is_valid, 
     world.fire(2, "status")
     world.deliver((4, 2, view_change(4, *proofs, view=30)))
     assert world.nodes[2].view_changes[4].view == 30
+
+
+def requests(client, count, operation=b"", first=1):
+    sign, timestamps = replica(client).signed, range(first, first + count)
+    return tuple(sign(m.ClientRequest(client, each, operation)) for each in timestamps)
+
+
+def accepts(world, sequence, what):
+    world.deliver((1, 2, m.Proposal(pre_prepare(what, 0, sequence), what)))
+    return sequence in world.nodes[2].accepted
+
+
+def test_a_batch_has_no_more_requests_of_a_key_than_the_first_release_queues(verified):
+    world = World(frame=MAX_MESSAGE_BYTES)
+    world.nodes[1].queue = too_many = requests(3, MAX_BATCH_REQUESTS + 1)
+    assert not accepts(world, 1, too_many) and 3 not in verified
+    assert accepts(world, 1, world.nodes[1].next_batch())
+    assert accepts(world, 2, requests(3, 512) + requests(4, 512))
+
+
+@pytest.mark.parametrize("forged", [(), (m.ClientRequest(4, 1, b"forged"),)])
+def test_unexecuted_requests_exhaust_the_budget_of_the_primary(forged, verified):
+    world, no_ops = World(), requests(1, 100) + forged
+    assert accepts(world, 1, no_ops) == (not forged)
+    assert not any(accepts(world, sequence, no_ops) for sequence in range(2, 10))
+    assert len(verified) < 2 * len(no_ops)
+    world.fire(2, "status")
+    assert accepts(world, 2, requests(4, 1))
+
+
+def test_a_request_refunds_the_primary_only_at_its_first_execution():
+    world = World()
+    for sequence, first in enumerate((100, 200, 300, 300), 1):
+        what = requests(1, 100, first=first)
+        assert accepts(world, sequence, what)
+        commits = votes(m.Commit, pre_prepare(what, 0, sequence), 1, 3, 4)
+        world.deliver((3, 2, m.CatchUp((m.Committed(what, commits),))))
+    assert not accepts(world, 5, requests(1, 100, first=400))
+
+
+def test_the_operation_of_a_forged_or_executed_request_is_not_decoded():
+    world, decoded = World(), []
+    world.nodes[2].permits = lambda client, operation: decoded.append(operation)
+    world.nodes[2].executed = m.Executed(clients=((3, (1,)),))
+    forged = m.ClientRequest(3, 2, b"forged")
+    for each in (*requests(3, 1, b"executed"), forged, *requests(3, 1, b"new", 2)):
+        world.deliver((4, 2, each))
+    assert decoded == [b"new"]
+
+
+def test_a_repeated_report_of_a_later_batch_is_not_recorded_again():
+    world = World(authenticator="macs")
+    for what in (batch("x"), batch("y")):
+        world.deliver((4, 2, m.CatchUp((m.Committed(what, (m.Commit(0, 9, b"", 4),)),))))
+    assert world.nodes[2].commit_reports[9][4] == m.digest(batch("x"))
 
 
 # Messages to third parties.

@@ -68,17 +68,19 @@ class Authenticators(Section):
         """
         last_executed = self.executed.sequence
         trusted_groups = [members for members, _ in self.trusted_configurations]
+        may_report = any(src in members for members in trusted_groups)
         for committed in message.committed:
             sequence = committed.commits[0].sequence if committed.commits else 0
+            if sequence <= last_executed:
+                continue
             is_next = sequence == self.executed.sequence + 1
             if is_next and self.is_committed(committed):
                 self.execute_batch(committed, out)
                 continue
-            if (
-                not any(src in members for members in trusted_groups)
-                or not last_executed < sequence <= last_executed + MAX_REPORTS_AHEAD
-            ):
+            if not may_report or sequence > last_executed + MAX_REPORTS_AHEAD:
                 continue
+            if not is_next and src in self.commit_reports.get(sequence, ()):
+                continue  # a correct replica never changes its report
             batch_digest = digest(committed.batch)
             reports = self.commit_reports.get(sequence, Map()).set(src, batch_digest)
             self.commit_reports = self.commit_reports.set(sequence, reports)

@@ -8,7 +8,7 @@ delays a correct peer, since every request is repeated, and it affects no other 
 from __future__ import annotations
 
 from comitia.kernel import Map, Message, NodeId, Out
-from comitia.protocols.pbft.messages import encoded_bytes
+from comitia.protocols.pbft.messages import Proposal, encoded_bytes
 from comitia.protocols.pbft.section import Section
 
 FREE_BYTES = 8 << 10
@@ -30,6 +30,12 @@ class Budgets(Section):
             key = peer, kind.__name__
             self.spent_bytes = self.spent_bytes.set(key, self.spent_bytes.get(key, 0) + size)
         return True
+
+    def refund_primary(self, requests: int) -> None:
+        key = self.primary_of(self.view), Proposal.__name__
+        if spent := self.spent_bytes.get(key):
+            remaining = max(0, spent - requests * VERIFICATION_BYTES)
+            self.spent_bytes = self.spent_bytes.set(key, remaining)
 
     def send_within_budget(self, to: NodeId, message: Message, out: Out) -> None:
         if self.has_budget(to, type(message)):

@@ -41,6 +41,7 @@ class Checkpoints(Section):
         """
         slot = self.executed.slot
         executed, new_requests, enacted = self.execute_next(committed.batch)
+        self.refund_primary(len(new_requests))
         self.adopt(executed)
         for request in new_requests:
             if request.operation:

@@ -8,10 +8,12 @@ can prepare and commit it in one turn.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TypeVar
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, Message, NodeId, Out, received
+from comitia.protocols.pbft.budgets import VERIFICATION_BYTES
 from comitia.protocols.pbft.messages import (
     DIGEST_BYTES,
     Batch,
@@ -27,9 +29,15 @@ from comitia.protocols.pbft.messages import (
 )
 from comitia.protocols.pbft.padding import unpadded
 from comitia.protocols.pbft.section import Section
+from comitia.protocols.pbft.state import CLIENT_WINDOW
 from comitia.protocols.pbft.verifier import EQUIVOCATION
 
 V = TypeVar("V", Prepare, Commit)
+
+MAX_BATCH_REQUESTS = 2 * CLIENT_WINDOW
+"""The most requests that a primary puts into a batch; version 1.0.0 takes so many of each key."""
+FREE_REQUESTS = 16
+"""Verifying so many requests costs about as much as agreeing on their batch, and is not counted."""
 
 
 def is_equivocation(
@@ -97,7 +105,7 @@ class NormalCase(Section):
 
     def next_batch(self) -> Batch:
         size, count, limit = 0, 0, self.sending_bytes
-        for request in self.queue:
+        for request in self.queue[:MAX_BATCH_REQUESTS]:
             size += size_of(request)
             if count and size > limit:
                 break
@@ -122,7 +130,7 @@ class NormalCase(Section):
             and self.has_room(message.batch, self.window_bytes)
             and digest(message.batch) == pre_prepare.digest
             and self.is_from(src, pre_prepare)
-            and self.has_signed_requests(message.batch)
+            and self.verify_requests(src, message.batch)
         ):
             self.accept(Proposal(unpadded(pre_prepare), message.batch))
             self.send_prepare(pre_prepare, out)
@@ -134,6 +142,24 @@ class NormalCase(Section):
             and self.is_from(src, pre_prepare)
         ):
             self.accuse(pre_prepare.replica, EQUIVOCATION, (earlier.pre_prepare, pre_prepare))
+
+    def verify_requests(self, src: NodeId, batch: Batch) -> bool:
+        """Are all requests of `batch` signed, and may `src` have this replica check that now?
+
+        The budget of `src` pays for each signature until its request is executed.  A fixed rate
+        would limit the throughput of a correct primary.
+        """
+        if len(batch) > MAX_BATCH_REQUESTS:
+            per_key = Counter(request.client for request in batch)
+            if max(per_key.values()) > MAX_BATCH_REQUESTS:
+                return False
+        unknown = tuple(request for request in batch if not self.is_awaited(request))
+        if unknown and not self.has_budget(src, Proposal):
+            return False
+        is_valid = self.has_signed_requests(unknown)
+        if not is_valid or len(unknown) > FREE_REQUESTS:
+            self.spend(src, Proposal, len(unknown) * VERIFICATION_BYTES)
+        return is_valid
 
     def send_prepare(self, chosen: PrePrepare, out: Out) -> None:
         vote = self.signed(Prepare(chosen.view, chosen.sequence, chosen.digest, self.id))

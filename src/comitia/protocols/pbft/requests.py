@@ -127,9 +127,9 @@ class Requests(Section):
         if is_excess and not self.takes_excess_from(src):
             return  # a correct client repeats it
         if (
-            self.is_signed(message)
+            self.is_unexecuted(message)
             and self.may_commit(message.client)
-            and self.is_unexecuted(message)
+            and self.is_signed(message)
         ):
             self.wait_for(message)
             if is_excess:

@@ -364,6 +364,10 @@ class Section(Proofs, ABC):
         """Charge `size` bytes to that budget and return True, unless it is exhausted."""
 
     @abstractmethod
+    def refund_primary(self, requests: int) -> None:
+        """Give the primary back its budget for the signatures of so many executed `requests`."""
+
+    @abstractmethod
     def send_within_budget(self, to: NodeId, message: Message, out: Out) -> None:
         """Send an answer, unless `to` has lately asked for too many bytes of its kind."""
 

@@ -632,10 +632,10 @@ class State(Replica):
     def is_signed(self, message: S) -> bool:
         """Does the signature prove that `message` is from the member or client that it names?"""
         if isinstance(message, ClientRequest):
-            signer, is_authorised = message.client, self.is_permitted(message)
-        else:
-            signer, is_authorised = message.replica, message.replica in self.members
-        return is_authorised and self.is_signed_by(self.keys, message, signer)
+            # The signature comes first, since `permits` may decode millions of commands.
+            is_authentic = self.is_signed_by(self.keys, message, message.client)
+            return is_authentic and self.is_permitted(message)
+        return message.replica in self.members and self.is_signed_by(self.keys, message)
 
     def is_signed_by(self, keys: Keys, message: Signed, signer: NodeId = 0) -> bool:
         """Does `message` carry a valid signature of the replica or client that it names as its
