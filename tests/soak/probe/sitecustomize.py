@@ -142,6 +142,11 @@ def clear_bounded_caches():
 if "comitia.engine.couchdb.sandbox_main" not in sys.orig_argv:
     probe = Probe()
     if {"serve", "watch", "member"} & set(sys.orig_argv):
+        from comitia.system.memory_limit import share_heap
+
+        # A member does this before its first thread.  Otherwise the probe's thread would add an
+        # arena, which other threads then use, and whose free top `trim_heap` cannot return.
+        share_heap()
         lower(MEMBER_BOUNDS)
         probe.watch_compaction()
     elif "comitia.engine.child" in sys.orig_argv:
