@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from campaign_seeds import campaign_seeds
 from replicated_logs import LOGS, every_log
@@ -10,9 +12,12 @@ from comitia import protocols
 from comitia.kernel.lagging_members import LaggingMembers
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.host import Host
-from comitia.sim.run import Settings, simulate
+from comitia.sim.run import Settings, build, simulate
 from comitia.sim.simulation import Simulation
 from comitia.sim.workload import Op
+
+DISRUPTIVE_SEED = 1050019
+"""Here a removed Raft server raises the term of a learner that has no CheckQuorum."""
 
 
 @pytest.mark.slow
@@ -90,3 +95,21 @@ def test_after_all_has_healed_clients_ask_members_only(monkeypatch: pytest.Monke
 def test_the_logs_are_found_and_registers_are_none() -> None:
     assert {"raft", "viewstamped"} <= set(LOGS)
     assert "abd" not in LOGS
+
+
+@pytest.mark.slow
+def test_a_removed_server_may_depose_the_leader_if_the_run_has_drawn_no_check_quorum() -> None:
+    raft, settings = protocols.load("raft"), Settings(faults=parse_faults("all,sites"))
+    assert simulate(raft, DISRUPTIVE_SEED, settings).failure is None
+    failure = simulate(replace(raft, needed_after_removals=()), DISRUPTIVE_SEED, settings).failure
+    assert failure is not None and failure.invariant == "LeaderStays"
+
+
+def test_the_leader_must_stay_unless_members_change_and_check_quorum_is_drawn() -> None:
+    def always_checked(**settings) -> bool:
+        raft = protocols.load("raft")
+        return all(build(raft, seed, Settings(**settings)).leader_must_stay for seed in range(30))
+
+    assert not always_checked(faults=("membership",))
+    assert always_checked(faults=("partition", "upgrade"))
+    assert always_checked(faults=("membership",), options={"check_quorum": False, "reads": "index"})

@@ -125,6 +125,11 @@ class Protocol:
     With True, a run that violates one fails.  With None, the simulator warns, and looks for harm
     that follows.  False turns them off, and also the faults that are aimed by the `View`.
     """
+    needed_after_removals: tuple[str, ...] = ()
+    """The options whose defaults keep a removed member from deposing the leader again and again.
+
+    The simulator does not check LeaderStays if it draws their values and may remove members.
+    """
 
     @property
     def may_view_log(self) -> bool:

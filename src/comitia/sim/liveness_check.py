@@ -154,7 +154,7 @@ def check_leader_stability(sim: Simulation, leader_view: LeaderView) -> None:
         if view is not None and view.epoch not in epochs:
             epochs.add(view.epoch)
             leaders.append(f"n{view.leader} in {view.epoch}")
-    if len(leaders) > 1 + MAX_LEADER_CHANGES:
+    if sim.leader_must_stay and len(leaders) > 1 + MAX_LEADER_CHANGES:
         raise Violation(
             "LeaderStays",
             f"nothing is wrong, but within {(sim.time - start_time) // 1000} ms there led "

@@ -234,6 +234,9 @@ def build(
         sim.aim_faults = CrashAtCommit(sim).on_step
     elif reads_view(protocol, settings) and (aimed := draw_aimed_faults(sim, faults)):
         sim.aim_faults = aimed.on_step
+    if not set(MEMBERSHIP_FAULTS).isdisjoint(plan.faults):
+        drawn_names = upgrade_options.keys() - user_options.keys()
+        sim.leader_must_stay = drawn_names.isdisjoint(protocol.needed_after_removals)
     if protocol.leader_invariants:
         sim.trusted_view = protocol.view
     sim.codec = protocol.codec

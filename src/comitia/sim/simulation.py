@@ -104,6 +104,8 @@ class Simulation(Cluster):
         self.injector = FaultInjector(self, upgrade_options or {})
         self.aim_faults: Callable[[Host, Node], None] | None = None
         """Called after each step of an honest node, before its messages leave."""
+        self.leader_must_stay = True
+        """False if the run's drawn options may let a removed member depose the leader."""
         self.faults_on = True
         self.struck: Counter[str] = Counter()
         """How often each kind of fault has struck; for most of the network's, on how many messages.

@@ -83,6 +83,7 @@ PROTOCOL = Protocol(
         "check_quorum": (True, True, True, False),
     },
     needed_under_cuts=("pre_vote", "check_quorum"),
+    needed_after_removals=("check_quorum",),  # section 4.2.3
     specification=SPECIFICATION,
     uniformity=UNIFORMITY,
     quorum_needs=QUORUM_NEEDS,
