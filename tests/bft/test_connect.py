@@ -209,6 +209,11 @@ def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_pat
             time.sleep(0.5)
             return CliRunner().invoke(main, ["status", "--client-config", str(cluster.client_file)])
 
+        def status_of_a_split():
+            """The split ends when the restarted replicas fetch the state of the others."""
+            result = status()
+            return "correct replicas have different states" in result.output and result
+
         def slots(name):
             return [getattr(status_of(cluster.http(id)), name) for id in cluster.ids]
 
@@ -225,8 +230,8 @@ def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_pat
                 cluster.start(id)
             list(cluster.wait_until_served())
             club.share()
-        wait(lambda: "correct replicas have different states" in status().output, "the split", 240)
-        assert status().exit_code == 1 and " lies" not in status().output
+        split = wait(status_of_a_split, "the split", 240)
+        assert split.exit_code == 1 and " lies" not in split.output + status().output
         assert not any(status_of(cluster.http(id)).evidence for id in cluster.ids)
 
 
