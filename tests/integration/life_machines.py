@@ -16,6 +16,8 @@ from network_namespaces import Network, hold_namespace
 from processes import ENVIRONMENT, ROOT
 from timeouts import wait
 
+from comitia.node.settings.unknown_names import TEST_VARIABLES
+
 LOOP_DEVICES = 7
 """Linux's major number for them."""
 FS_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, struct.pack("I", 2)
@@ -68,6 +70,8 @@ class Machine:
         self.home, self.disk = site.folder / str(self), site.folder / f"{self}.disk"
         self.snapshot = self.disk.with_suffix(".snapshot")
         self.variables = dict(ENVIRONMENT)
+        for name in TEST_VARIABLES:  # the status of a release warns of those that it does not know
+            self.variables.pop(f"COMITIA_{name}", None)
         self._node: subprocess.Popen | None = None
         for name in ("bin", "data"):
             (self.home / name).mkdir(parents=True)
