@@ -67,7 +67,7 @@ def test_stored_data_keep_a_chosen_encoding_and_are_never_substituted(monkeypatc
 
 def test_arguments_reach_a_command_as_they_were_typed(monkeypatch):
     monkeypatch.setattr(click.core, "os", SimpleNamespace(**vars(os) | {"name": "nt"}))
-    monkeypatch.setattr(sys, "argv", ["comitia", "$PATH"])
+    monkeypatch.setattr(sys, "argv", ["comitia", "a$PATH"])  # click 8.1 reads `$P` as an option
     with pytest.raises(click.UsageError, match=r"\$PATH"):
         cli.main(prog_name="comitia", standalone_mode=False)
 
