@@ -11,6 +11,7 @@ from timeouts import wait
 
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
+from comitia.system.rocksdb.space import NOTICEABLE_BYTES
 
 pytestmark = [
     pytest.mark.slow,
@@ -43,6 +44,15 @@ def fill(data):
             file.write(MEGABYTE)
 
 
+def fill_tables(client, cluster):
+    """Store enough to be worth a compaction: a checkpoint may cut the log before the deletion."""
+    for number in range(2 * NOTICEABLE_BYTES // len(MEGABYTE)):
+        client.set(f"value {number}", MEGABYTE)
+    stored = cluster.status(1).applied
+    while cluster.status(1).snapshot < stored:
+        client.publish("only the log grows", MEGABYTE)
+
+
 def exhaust_log(client, data):
     while True:
         fill(data)
@@ -70,6 +80,8 @@ def test_a_deletion_passes_and_writes_resume(tmp_path, monkeypatch, name):
         request_at(cluster, case, [1], "put", KEY, RIGHT)
         (address,) = cluster.addresses([1])
         with redis.Redis(address.host, address.port, retry=None) as client:
+            if case.store == "disk":
+                fill_tables(client, cluster)
             for _ in range(32):
                 client.publish("only the log grows", MEGABYTE)
             wait((tmp_path / "n1/wal/spare").exists, "a spare segment")
