@@ -423,12 +423,15 @@ def test_all_leases_and_sessions_survive_a_longer_command(idle, tmp_path_factory
 @pytest.mark.campaign
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs to mount small disks")
 def test_leases_outlive_disks_that_another_program_fills(tmp_path):
+    def fill(filler):
+        with pytest.raises(OSError, match="No space"), filler.open("wb", 0) as file:
+            file.writelines(itertools.repeat(bytes(1 << 20)))
+
     async def scenario(ids):
         fillers = [tmp_path / f"n{id}" / "filler" for id in ids]
         async with clients(cluster, ["redis", "sql", "couchdb"]):
             for filler in fillers:
-                with pytest.raises(OSError, match="No space"), filler.open("wb", 0) as file:
-                    file.writelines(itertools.repeat(bytes(1 << 20)))
+                await asyncio.to_thread(fill, filler)  # the clients must go on renewing
             await until(lambda: not cluster.is_healthy(), "an alarm")
             await asyncio.sleep(TTL_S)
             await cluster.restart(ids[0])
