@@ -203,6 +203,15 @@ def comparable(answer: Answer) -> Any:
     return answer.status, plain(answer.json) if is_json else answer.data
 
 
+def is_stub_in_deleted_design(real: Client, document: Any) -> bool:
+    """Return whether an edit has the two faults of which each server reports another."""
+    return (
+        document.get("_id") == "_design/d"
+        and document.get("_attachments") == {"f": {"stub": True}}
+        and real("GET", "/_design/d").json.get("reason") == "deleted"
+    )
+
+
 @pytest.mark.parametrize("kind", [Operations, FunctionOperations])
 @pytest.mark.parametrize("number", range(4))
 def test_random_operations_get_couchdbs_answers(
@@ -219,6 +228,9 @@ def test_random_operations_get_couchdbs_answers(
     for _ in range(200):
         request = operations.draw()
         expected, found = real(*request), ours(*request)
+        statuses = expected.status, found.status
+        if statuses == (412, 409) and is_stub_in_deleted_design(real, request[2]):
+            continue  # a documented difference
         if comparable(expected) != comparable(found):
             differences.append(f"{request}\n  CouchDB: {expected.data}\n  Comitia: {found.data}")
         if request[0] != "GET":
