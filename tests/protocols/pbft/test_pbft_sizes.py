@@ -56,6 +56,10 @@ class World(HandWorld):
             if (id, to) not in self.cut:
                 self.flying.append((id, to, message))
 
+    def settle(self, limit=10_000):
+        """Allow for MACs, with which each replica acknowledges each VIEW-CHANGE to all others."""
+        super().settle(limit + 2 * len(self.nodes) ** 3)
+
     def all_sent(self, kind, to=0):
         return [each for id, each in self.sent if isinstance(each, kind) and to in (0, id)]
 
