@@ -24,6 +24,7 @@ from hypothesis.internal.conjecture import providers
 from timeouts import PATIENT, steady_variables
 
 from comitia.embedded import takeover
+from comitia.system import ports
 from comitia.system.logging import Logger
 
 # Many containers set this variable.  Every process of a test would then compile all its modules.
@@ -77,6 +78,8 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 def pytest_sessionfinish() -> None:
     forked_starts.close()
+    for reservation in ports._held:  # each open one would cause a ResourceWarning at exit
+        reservation.close()
 
 
 @pytest.hookimpl(optionalhook=True)
