@@ -337,3 +337,24 @@ def test_couchdbs_replicator_copies_in_and_out(servers: tuple[Client, Client]) -
     for each in (hub, target):
         assert (each.leaves("d"), each.leaves("gone")) == (["1-z", "2-b"], ["2-b"])
         assert all(each("GET", f"/d/{name}").data == data for name, (_, data) in files.items())
+
+
+def test_a_stub_in_a_deleted_document_is_refused_as_the_manual_says(
+    servers: tuple[Client, Client],
+) -> None:
+    def errors(server: Client) -> tuple[str, str, str]:
+        database = Client(server.port, prefix="/deleted_stub")
+        database.ok("PUT", "")
+        created = database.ok("PUT", "/a", {})["rev"]
+        deleted = database.ok("DELETE", f"/a?rev={created}")["rev"]
+        edit = {"_id": "a", "_rev": deleted, "_attachments": {"f": {"stub": True}}}
+        alone = database("PUT", "/a", edit)
+        in_bulk = database("POST", "/_bulk_docs", {"docs": [edit]})
+        database.ok("PUT", "/_design/d", {"validate_doc_update": "function () {}"})
+        validated = database("PUT", "/a", edit)
+        assert database("GET", "/a").json["reason"] == "deleted"
+        return alone.json["error"], in_bulk.json["error"], validated.json["error"]
+
+    real, ours = map(errors, servers)
+    assert real == ("missing_stub", "missing_stub", "missing_stub")
+    assert ours == ("conflict", "missing_stub", "missing_stub")
