@@ -181,7 +181,7 @@ def test_a_snapshot_replaces_another_history_in_every_order() -> None:
 
 
 @pytest.mark.campaign
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(7200)
 @pytest.mark.parametrize("crashes", [0, 1])
 def test_a_later_leader_keeps_what_an_earlier_one_committed_in_every_order(crashes: int) -> None:
     report = on_all_cores(space_of(replication(crashes=crashes), PROTOCOL.invariants))

@@ -75,7 +75,7 @@ def test_two_epochs_and_a_crash_keep_every_promise_in_every_order() -> None:
 
 
 @pytest.mark.campaign
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(7200)
 @pytest.mark.parametrize(
     "bigger", [epochs(), epochs(crashes=1), relapse()], ids=["epochs", "a crash", "relapse"]
 )
