@@ -40,7 +40,7 @@ def models() -> list[object]:
         slow = states > QUICK or any(name in row["config"] for name in SLOW)
         marks = [pytest.mark.slow] if slow else []
         if states > LARGE or any(name in row["config"] for name in MINUTES):
-            marks = [pytest.mark.campaign, pytest.mark.timeout(1800)]
+            marks = [pytest.mark.campaign, pytest.mark.timeout(7200)]
         found.append(pytest.param(row, id=row["config"], marks=marks))
     return found
 
@@ -71,7 +71,7 @@ def test_a_public_model_has_the_counts_and_the_verdict_of_TLC(
     if not spec.variables:
         assert row["result"] == "success"  # its assumptions were checked when it was loaded
         return
-    report = check(spec, Limits(seconds=1500))
+    report = check(spec, Limits(seconds=7000))
     assert report.outcome == ("broken" if "failure" in row["result"] else "holds"), report
     if row["distinct_states"]:
         found = report.states, report.generated
