@@ -231,7 +231,7 @@ class Databases:
             self.scripts.libraries.unload()
 
     def discard(self) -> None:
-        """Let go of all parts that refer back to this state, because another one has replaced it.
+        """Let go of all parts that refer back to this state, which is replaced or incomplete.
 
         A snapshot or a comparison in progress keeps its keyspaces, and can finish.
         """
@@ -330,8 +330,16 @@ class Databases:
         """Fill this new object from a snapshot's `header` and its other `chunks`, and return it.
 
         Raises DecodeError if they are invalid, and UnsupportedLevel if their feature level is too
-        new for this version.
+        new for this version.  After any error, this object is discarded.
         """
+        try:
+            self._load(header, chunks)
+        except BaseException:
+            self.discard()
+            raise
+        return self
+
+    def _load(self, header: SnapshotHeader, chunks: Iterable[bytes]) -> None:
         coordination: list[bytes] = []
         try:
             self.raise_to(header.level)
@@ -357,7 +365,6 @@ class Databases:
         for db in self:
             db.time_ms = db.now_ms = header.time_ms
             db.restored()
-        return self
 
     def contents(self, query: ContentQuery) -> Contents | None:
         """Return the replicated state for a comparison: see `ContentSource`."""

@@ -176,6 +176,7 @@ class ValueCache:
         """Close the store and empty the cache, so that a command in another thread fails soon."""
         self.store.close()
         self._young, self._old = [{} for _ in self._young], [{} for _ in self._old]
+        self.expect(())  # a generator of addresses refers to the databases, and they to this cache
 
     # -- reading --
 
