@@ -9,10 +9,19 @@ import gc
 import json
 import os
 import signal
+import threading
+import weakref
 from collections import Counter
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
-from types import FrameType, FunctionType, MethodType
+from types import (
+    AsyncGeneratorType,
+    CoroutineType,
+    FrameType,
+    FunctionType,
+    GeneratorType,
+    MethodType,
+)
 
 OWNED_BY_CLIENTS = {
     "comitia.service.connection.ClientConnection",
@@ -47,6 +56,33 @@ def cycles_in(garbage, limit=20):
         graph = {each: graph[each] for each in graph if names[each] != most_specific}
 
 
+class CollectedGenerators:
+    """Notes the generators and coroutines that only the collector has freed.
+
+    The collector closes them first.  That breaks their cycles, which never reach `gc.garbage`.
+    """
+
+    KINDS = frozenset({GeneratorType, CoroutineType, AsyncGeneratorType})
+
+    def __init__(self):
+        self.names, self._watched, self._thread = set(), {}, None
+
+    def watch(self, phase, info):
+        self._watched, self._thread = {}, None
+        if phase == "start" and gc.get_debug():
+            self._watched = {
+                weakref.ref(each, self._note): each.__qualname__
+                for generation in range(info["generation"] + 1)
+                for each in gc.get_objects(generation)
+                if type(each) in self.KINDS
+            }
+            self._thread = threading.get_ident()
+
+    def _note(self, reference):
+        if threading.get_ident() == self._thread:  # other threads end theirs in the usual way
+            self.names.add(self._watched[reference])
+
+
 def is_owned_by_clients(kind):
     return any(f"{base.__module__}.{base.__name__}" in OWNED_BY_CLIENTS for base in kind.__mro__)
 
@@ -56,6 +92,8 @@ def report(*_):
     is_first = not gc.get_debug()
     gc.set_debug(0)
     cycles = [each for each in cycles_in(gc.garbage) if ONCE_PER_CLASS not in each]
+    cycles += [f"a cycle holds a call of {name}" for name in generators.names]
+    generators.names.clear()
     gc.garbage.clear()
     gc.collect()
     if is_first and os.environ["CENSUS_SKIPS_START"]:
@@ -68,5 +106,7 @@ def report(*_):
     draft.rename(draft.with_suffix(""))
 
 
+generators = CollectedGenerators()
+gc.callbacks.append(generators.watch)
 freeze, gc.freeze = gc.freeze, lambda: None  # frozen garbage would go unnoticed
 signal.signal(signal.SIGUSR2, report)
