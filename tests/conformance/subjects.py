@@ -69,11 +69,11 @@ SUBJECTS = {
     "zab": Subject(
         zab.PROTOCOL,
         zab_mapping.replay,
-        "LeaderProcessACK",
+        "LeaderProcessACKLD",  # a later epoch's initial history can commit all transactions
         "Restart UpdateLeader FollowLeader ConnectAndFollowerSendCEPOCH LeaderProcessCEPOCH"
-        " FollowerProcessNEWEPOCH LeaderProcessACKEPOCH FollowerProcessNEWLEADER LeaderProcessACKLD"
+        " FollowerProcessNEWEPOCH LeaderProcessACKEPOCH FollowerProcessNEWLEADER"
         " FollowerProcessCOMMITLD LeaderProcessRequest LeaderBroadcastPROPOSE"
-        " FollowerProcessPROPOSE FollowerProcessCOMMIT",
+        " FollowerProcessPROPOSE LeaderProcessACK FollowerProcessCOMMIT",
         "LeaderLosesProposals",
     ),
     "viewstamped": Subject(
