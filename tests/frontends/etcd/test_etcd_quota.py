@@ -180,12 +180,13 @@ def test_data_from_before_the_upgrade_may_double_and_no_more(tmp_path, memory, m
             client = stage.client()
             for number in range(20):
                 client.put(b"old%d" % number, VALUE)
+            old_size = quota_of(stage).size
         stage.stop(1)
         stage.start(1)
-        stage.client().put(b"first")
+        stage.client().put(b"first")  # the baseline reaches the log before or after this
         settled(stage)
         limit = until(lambda: quota_of(stage).limit)
-        assert limit == 2 * quota_of(stage).size
+        assert limit in (2 * old_size, 2 * quota_of(stage).size)
         assert fill(stage.client()) in (20, 21)
         stage.stop(1)
         stage.start(1)
