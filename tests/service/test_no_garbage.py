@@ -134,7 +134,7 @@ class Cluster(LocalCluster):
         pids = {} if self.gateway is None else {self.gateway.process.pid: "gateway"}
         for id, process in self.processes.items():
             pids[process.pid] = f"n{id}"
-            pids |= dict.fromkeys(filter(is_engine, process_tree(process.pid)), f"engine of n{id}")
+            pids |= dict.fromkeys(children(process, b"comitia.engine.child"), f"engine of n{id}")
         for pid in pids:
             (self.data / str(pid)).unlink(missing_ok=True)
             os.kill(pid, signal.SIGUSR2)
@@ -176,9 +176,13 @@ class Cluster(LocalCluster):
         return "\n".join(sorted(cycles))
 
 
-def is_engine(pid):
+def children(process, module):
+    return {pid for pid in process_tree(process.pid) if runs(pid, module)}
+
+
+def runs(pid, module):
     with contextlib.suppress(OSError):  # a sandbox may end at any time
-        return b"comitia.engine.child" in Path(f"/proc/{pid}/cmdline").read_bytes()
+        return module in Path(f"/proc/{pid}/cmdline").read_bytes()
 
 
 @pytest.fixture(scope="module")
@@ -257,6 +261,23 @@ def test_nothing_stays_of_lost_peers_of_an_outage_or_of_a_replaced_state(tmp_pat
         cluster.warm_up(PORTS)
         cycles = cluster.recurring_cycles(lambda: fall_behind_and_lose_peers(cluster))
     assert not cycles, cycles
+
+
+@pytest.mark.campaign
+def test_nothing_stays_of_a_store_that_has_crashed(tmp_path):
+    def recoveries():
+        return cluster.log(1).read_text().count("service resumed")
+
+    def crash_and_recover():
+        earlier = recoveries()
+        (crashed,) = children(cluster.processes[1], b"rocksdb")
+        os.kill(crashed, signal.SIGKILL)
+        cluster.visit(PRIMARY, 1, [(resp(f"INCR uncached{crashed}"), b"\r\n")])
+        wait(lambda: recoveries() > earlier, "the end of the stall")
+
+    with Cluster(tmp_path, 3, store="disk").running() as cluster:
+        cluster.warm_up([PRIMARY])
+        assert not (cycles := cluster.recurring_cycles(crash_and_recover)), cycles
 
 
 @pytest.mark.campaign

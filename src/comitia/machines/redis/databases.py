@@ -231,7 +231,7 @@ class Databases:
             self.scripts.libraries.unload()
 
     def discard(self) -> None:
-        """Let go of all parts that refer back to this state, which is replaced or incomplete.
+        """Let go of all parts that refer back to this state, which is no longer in use.
 
         A snapshot or a comparison in progress keeps its keyspaces, and can finish.
         """

@@ -48,7 +48,9 @@ class RedisSharedState:
         self._databases.cluster.restore(loaded.cluster)
         self._databases.users = loaded.users
         self._on_users(loaded.users)
+        loaded.discard()
 
     def attach(self) -> None:
         """Let the machine own the state again."""
         self._attach()
+        self._databases.discard()

@@ -354,6 +354,7 @@ class StoredRedis(Redis, FileOwner):
             on_failure.callback(cache.store.close)
             cache.next_prefix, cache.level = record.next_prefix, header.level
             databases = new_databases(cache=cache)
+            on_failure.callback(databases.discard)
             saved = [(cast(StoredKeyspace, databases[c.number]), c) for c in record.databases]
             for db, counters in saved:
                 db.use_prefix(counters.prefix)

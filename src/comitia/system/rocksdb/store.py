@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -34,7 +35,7 @@ from comitia.machines.file_owner import (
     report_error,
 )
 from comitia.machines.store import Changes, DiskSpace, ReadAhead, StoreFailed, View
-from comitia.system import time
+from comitia.system import gc, time
 from comitia.system.io_thread import WAIT_TIMEOUT_S, IOJob, IOThread
 from comitia.system.locked_directory import guarded
 from comitia.system.rocksdb import checkpoints, verification
@@ -261,12 +262,15 @@ class RocksStore:
         if not self._closed:
             self._closed, is_sound = True, self._failure is None
             self._failure = self._failure or StoreFailed("the store of Redis keys is closed")
+            self._loaded = None  # it refers to this store
             self._database.kill()
             removal = self._writer.submit(self._remove)
             if is_sound and not self._host.delays_others():  # the process may be about to exit
                 self._waiter.wait(removal, WAIT_TIMEOUT_S)
+        gc.drop_tracebacks(self._failure)  # its frames hold this store, and the callers' keys
 
     def _remove(self) -> None:
+        gc.drop_tracebacks(self._failure)  # the queued writes have raised it again
         self._database.close()
         checkpoints.discard(self._database.directory, self._failure)
 
@@ -336,12 +340,12 @@ class _View:
     def scan(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
         while not self._opened.wait(YIELD_S):
             yield None
-        self._opened.result()
+        _result(self._opened)
         page: IOJob[Page] | None = self._request(begin, end)
         while page is not None:
             while not page.wait(YIELD_S):
                 yield None
-            rows, following = page.result()
+            rows, following = _result(page)
             page = None if following is None else self._request(following, end)
             yield from rows.items()
 
@@ -349,4 +353,15 @@ class _View:
 def _awaited(job: IOJob[bytes]) -> Iterator[bytes]:
     while not job.wait(0):
         yield b""
-    yield job.result()
+    yield _result(job)
+
+
+def _result(job: IOJob[T]) -> T:
+    """Like `job.result`, for a caller that may outlive the store.
+
+    It raises a copy of the store's failure, so that the store does not keep the caller's frames.
+    """
+    if isinstance(job.error, FileError):
+        gc.drop_tracebacks(job.error)
+        raise copy.copy(job.error)
+    return job.result()
