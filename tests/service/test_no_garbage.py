@@ -275,7 +275,7 @@ def test_nothing_stays_of_a_store_that_has_crashed(tmp_path):
         cluster.visit(PRIMARY, 1, [(resp(f"INCR uncached{crashed}"), b"\r\n")])
         wait(lambda: recoveries() > earlier, "the end of the stall")
 
-    with Cluster(tmp_path, 3, store="disk").running() as cluster:
+    with Cluster(tmp_path, 3, timeout_ms="5000", store="disk").running() as cluster:
         cluster.warm_up([PRIMARY])
         assert not (cycles := cluster.recurring_cycles(crash_and_recover)), cycles
 
