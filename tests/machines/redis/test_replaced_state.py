@@ -9,8 +9,6 @@ from stores import redis_on_disk, unused_redis
 from timeouts import wait
 
 from comitia.kernel import DecodeError
-from comitia.machines.cluster_state import LEVEL
-from comitia.machines.redis import Redis
 from comitia.machines.redis.databases import Databases
 from comitia.machines.redis.stored_keyspace import StoredKeyspace
 from comitia.machines.reply import Failure
@@ -21,9 +19,8 @@ COMMANDS = b"SET k v EX 100", b"1 RPUSH l a", b"EVAL return(1) 0", b"NOTIFY KEA"
 
 
 @pytest.mark.heavy
-@pytest.mark.in_memory("a replaced store is closed, so a snapshot in progress fails")
 def test_a_replaced_state_is_freed_once_its_last_snapshot_is_complete():
-    machine = Redis(LEVEL)
+    machine = unused_redis()
     machine.subscribe(lambda messages: None)
     machine.listen(lambda events: None)
     machine.track(lambda keys: None)
@@ -34,7 +31,7 @@ def test_a_replaced_state_is_freed_once_its_last_snapshot_is_complete():
     del state
     expected, in_progress = list(machine.snapshot()), machine.snapshot()
     with gc.paused():
-        machine.restore(Redis(LEVEL).snapshot())
+        machine.restore(unused_redis().snapshot())
         assert list(in_progress) == expected
         assert all(each() is None for each in parts)
 
