@@ -167,6 +167,7 @@ class Certification:
         """Cancel a backup, and delete its copy."""
         if (backup := self._backups.pop((owner, challenge), None)) is not None:
             backup.task.cancel()
+            del backup.task  # its traceback will hold `backup`, so they would form a cycle
             self._finish(backup)
 
     def close(self) -> None:

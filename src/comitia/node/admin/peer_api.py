@@ -8,6 +8,7 @@ its own limits, which leave the replica and all other keys their share.
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
@@ -68,7 +69,7 @@ class _Connection(LimitedProtocol):
     """Closes the oldest connection of its key if there are too many."""
 
     def __init__(self, config: uvicorn.Config, caller: _Caller) -> None:
-        super().__init__(config, caller.server, app_state={"connection": self})
+        super().__init__(config, caller.server, app_state={"connection": weakref.ref(self)})
         self.caller, self.access_log = caller, False
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -81,6 +82,8 @@ class _Connection(LimitedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self in self.caller.connections:
             self.caller.connections.remove(self)
+        if self.caller.download is self:
+            self.caller.download = None
         super().connection_lost(exc)
 
 
@@ -115,7 +118,9 @@ class PeerApi:
                 connection.transport.abort()
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
-        connection: _Connection = scope["state"]["connection"]
+        connection: _Connection | None = scope["state"]["connection"]()
+        if connection is None:  # the caller has disconnected
+            return
         caller = connection.caller
         if caller.requests >= MAX_IN_PROGRESS:
             connection.transport.abort()  # an answer would invite the next request at once
