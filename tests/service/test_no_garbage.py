@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import json
 import os
+import resource
 import signal
 import socket
 import sys
@@ -17,6 +18,7 @@ import time
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from client_visits import (
     ENDINGS,
     INVALID,
@@ -32,6 +34,7 @@ from client_visits import (
 )
 from timeouts import wait
 
+from comitia.cli import main
 from comitia.frontends.registry import FRONTENDS, PRIMARY
 from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.node.tls.certificates import client_context
@@ -281,6 +284,25 @@ def test_nothing_stays_of_a_store_that_has_crashed(tmp_path):
 
 
 @pytest.mark.campaign
+def test_nothing_stays_of_the_writes_to_a_full_disk(tmp_path):
+    def fill_and_free():
+        pid = cluster.processes[1].pid
+        unlimited = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, unlimited[1]))
+        wait(is_full_after_a_write, "a full disk")
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, unlimited)
+        wait(lambda: cluster.status(1).disk is None, "the disk to take writes")
+
+    def is_full_after_a_write():
+        cluster.visit(PRIMARY, 2, [(resp("INCR writes"), b"\r\n")])
+        return "File too large" in str(cluster.status(1).disk)
+
+    with Cluster(tmp_path, 3, timeout_ms="5000").running() as cluster:
+        cluster.warm_up([PRIMARY])
+        assert not (cycles := cluster.recurring_cycles(fill_and_free)), cycles
+
+
+@pytest.mark.campaign
 def test_nothing_stays_in_the_gateway_and_the_replicas_of_pbft(tmp_path):
     with Cluster(tmp_path, 4, protocol="pbft").running() as cluster:
         cluster.warm_up([PRIMARY])
@@ -292,3 +314,18 @@ def test_nothing_stays_in_the_gateway_and_the_replicas_of_pbft(tmp_path):
         cluster.gateway.start()
         cluster.gateway.wait_until_served()
         assert not (cycles := cluster.cycles()), cycles
+
+
+@pytest.mark.campaign
+def test_nothing_stays_of_the_requests_of_other_owners(tmp_path):
+    def ask_all_replicas():
+        file, node = tmp_path / "backup", f"127.0.0.1:{cluster.ports[1].http}"
+        options = "--node", node, "--client-config", str(tmp_path / "client.toml")
+        for command in (["status"], ["backup", str(file)]):
+            result = CliRunner().invoke(main, [*command, *options])
+            assert result.exit_code == 0, result.output
+        file.unlink()
+
+    with Cluster(tmp_path, 4, protocol="pbft").running() as cluster:
+        cluster.warm_up([PRIMARY])
+        assert not (cycles := cluster.recurring_cycles(ask_all_replicas)), cycles

@@ -1,11 +1,15 @@
-"""The I/O thread completes work that is submitted while the program exits."""
+"""The I/O thread works until the program exits, and keeps nothing of a job that has failed."""
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import threading
+import weakref
 
 import pytest
 
+from comitia.system import gc
 from comitia.system.io_thread import IOThread
 
 
@@ -21,3 +25,44 @@ def test_what_is_begun_while_the_program_ends_is_done(monkeypatch: pytest.Monkey
     monkeypatch.undo()
     assert beside.run_blocking(threading.current_thread) is not threading.current_thread()
     assert beside.drain()
+
+
+class Batch:
+    def write(self):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+
+async def ignore(thread, work):
+    thread.submit(work)
+
+
+async def look_at_the_error(thread, work):
+    may_begin = threading.Event()
+    thread.submit(may_begin.wait)
+    job = thread.submit(work)
+    job.then(lambda: job)
+    may_begin.set()
+    assert job.wait(60) and job.error.errno == errno.ENOSPC
+
+
+async def block(thread, work):
+    with pytest.raises(OSError, match="No space"):
+        thread.run_blocking(work)
+
+
+async def await_the_result(thread, work):
+    with pytest.raises(OSError, match="No space"):
+        await thread.run_async(work)
+
+
+@pytest.mark.parametrize("attempt", [ignore, look_at_the_error, block, await_the_result])
+def test_a_failed_job_frees_its_data_without_the_collector(attempt, monkeypatch):
+    """A member retries a write to a full disk twice a second, each time with a new copy."""
+    monkeypatch.setattr("comitia.system.io_thread.WAIT_TIMEOUT_S", 60)
+    thread, batch = IOThread("disk"), Batch()
+    reference = weakref.ref(batch)
+    with gc.paused():
+        asyncio.run(attempt(thread, batch.write))
+        del batch
+        thread.run_blocking(lambda: None)  # the thread remembers its last job
+        assert reference() is None

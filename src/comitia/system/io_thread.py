@@ -55,6 +55,7 @@ class IOJob(Generic[T]):
         if (then := self._then) is not None:
             self._then = None
             then()
+        del self, then  # the traceback of `error` keeps this frame, so they would form a cycle
 
     def wait(self, within_s: float) -> bool:
         """Wait up to `within_s` for the job to finish; return whether it has."""
@@ -79,6 +80,16 @@ class IOJob(Generic[T]):
         if self.error is not None:
             raise self.error
         return self._result
+
+    def take_result(self) -> T:
+        """Like `result`, but only once: the job drops its exception.
+
+        Otherwise the exception, the caller's frame and the job would form a cycle.
+        """
+        try:
+            return self.result()
+        finally:
+            self.error = None
 
 
 class IOThread:
@@ -120,7 +131,7 @@ class IOThread:
         if self._late is None or self._late.wait(0):
             self._late = job = self.submit(work)
             if job.wait(WAIT_TIMEOUT_S):
-                return job.result()
+                return job.take_result()
         raise OSError(errno.ETIMEDOUT, "the disk hangs")
 
     async def run_async(self, work: Callable[[], T]) -> T:
@@ -144,7 +155,7 @@ class IOThread:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(ended.wait(), CLOSING_S)
             raise
-        return job.result()
+        return job.take_result()
 
     def drain(self, within_s: float = WAIT_TIMEOUT_S) -> bool:
         """Wait up to `within_s` for all submitted jobs to finish; return whether they have."""

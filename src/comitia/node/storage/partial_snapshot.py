@@ -52,11 +52,11 @@ class PartialSnapshot:
         self._timer = asyncio.get_running_loop().call_later(UNUSED_S + RETRY_S, self.discard)
         if not self._job.wait(0):
             return None
-        if (error := self._job.error) is not None:
-            self._job = None
-            if not isinstance(error, snapshots.NotComplete):
+        if self._job.error is not None:
+            failed, self._job = self._job, None
+            if not isinstance(failed.error, snapshots.NotComplete):
                 self._not_before_s = time.monotonic() + RETRY_S
-            raise error
+            failed.take_result()  # raises its error
         return directory
 
     def discard(self) -> None:

@@ -411,9 +411,9 @@ class StalledService:
                 raise OSError(f"the files of {self.report.service} have changed during the copy")
             if isinstance(job.error, snapshots.SnapshotError):
                 self._host.repair.report(self.report.service, str(job.error), finding="stalled")
-            if not job.result():
+            if not (batch := job.take_result()):
                 return
-            yield from job.result()
+            yield from batch
 
     def _chunks(
         self,

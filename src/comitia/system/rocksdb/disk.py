@@ -71,7 +71,7 @@ class RocksDisk:
             if not self._waiter.wait(job, within_s := self._waiter.background_s):
                 raise self._waiter.timed_out(within_s)
             on_failure.pop_all()
-        return job.result()
+        return job.take_result()
 
     def _store_of(self, database: process.DatabaseProcess | OpeningDatabase) -> Store:
         return RocksStore(database, self._host, self._waiter)

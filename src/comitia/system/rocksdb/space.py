@@ -104,7 +104,7 @@ class SpaceKeeper:
             self._probe = self._prober.submit(self._measure)
             self._probed_s = time.monotonic()
             if probe is not None:
-                self._usage, self._free_bytes = probe.result()
+                self._usage, self._free_bytes = probe.take_result()
         has_compacted = self._finish_compaction(live_bytes)
         if self._has_garbage(live_bytes) and time.monotonic() >= self._rested_s:
             self._rested_s = time.monotonic() + REST_S
@@ -147,7 +147,7 @@ class SpaceKeeper:
         if (compaction := self._compaction) is None or not compaction.wait(0):
             return False
         self._compaction = self._probe = None  # the probe may have seen the old tables
-        self._usage, self._free_bytes = compaction.result()
+        self._usage, self._free_bytes = compaction.take_result()
         self._uncounted_bytes = max(self._usage.rows - self._live_bytes, 0)
         self._rested_s = time.monotonic() + REST_S
         return True

@@ -74,7 +74,7 @@ def _in_thread(steps: Generator[int]) -> Iterator[int]:
             job = thread.submit(lambda: next(steps, None))
             while not job.wait(0):
                 yield 0
-            if (size := job.result()) is None:
+            if (size := job.take_result()) is None:
                 return
             yield size
     finally:
