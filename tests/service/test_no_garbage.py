@@ -251,6 +251,7 @@ def fall_behind_and_lose_peers(cluster):
                 client.sendall(b"".join(request for request, _ in visit))
         cluster.visit("couchdb", 1, [(http("PUT /db/new", {}), b" 503 ")])
         cluster.visit("sql", 1, [hello(), execute("SELECT x FROM t", b"UNAVAILABLE")])
+        cluster.visit(PRIMARY, 1, [(resp("SENTINEL MASTERS"), b"\r\n")])
     cluster.start(2)
     cluster.start(3)
     list(cluster.wait_until_served())
@@ -300,6 +301,47 @@ def test_nothing_stays_of_the_writes_to_a_full_disk(tmp_path):
     with Cluster(tmp_path, 3, timeout_ms="5000").running() as cluster:
         cluster.warm_up([PRIMARY])
         assert not (cycles := cluster.recurring_cycles(fill_and_free)), cycles
+
+
+UNWRITABLE_CHECKPOINTS = """
+from comitia.machines import multiplexer
+
+multiplexer.subdirectory = lambda directory, name: "/dev/null/checkpoint"
+"""
+CRASHES_IN_CHECKPOINTS = """
+import os, signal
+from comitia.engine.sql.machine import Sql
+
+def checkpoint(machine, directory, usual=Sql.checkpoint):
+    if machine.pid is not None:
+        os.kill(machine.pid, signal.SIGKILL)
+    return usual(machine, directory)
+
+Sql.checkpoint = checkpoint
+"""
+QUICK_RETRIES = "from comitia.node.storage import compaction; compaction.RETRY_S = 3"
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    "fault", [UNWRITABLE_CHECKPOINTS, CRASHES_IN_CHECKPOINTS], ids=["store", "engine"]
+)
+def test_nothing_stays_of_a_checkpoint_that_has_failed(tmp_path, fault):
+    """If its frames stayed, etcd would keep all later revisions for that checkpoint."""
+
+    def failures_after_a_write():
+        cluster.visit(PRIMARY, 1, [(resp(f"SET k {'x' * 60_000}"), b"\r\n")])
+        return cluster.log(1).read_text().count("not taken")
+
+    def fail_twice():
+        earlier = failures_after_a_write()
+        wait(lambda: failures_after_a_write() >= earlier + 2, "failed checkpoints")
+
+    cluster = Cluster(tmp_path, 1, store="disk")
+    cluster.programs[1] = ("-c", fault + QUICK_RETRIES + MEMBER)
+    with cluster.running():
+        cluster.warm_up([PRIMARY, "etcd"])
+        assert not (cycles := cluster.recurring_cycles(fail_twice)), cycles
 
 
 @pytest.mark.campaign

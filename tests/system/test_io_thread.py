@@ -8,6 +8,7 @@ import threading
 import weakref
 
 import pytest
+from timeouts import wait
 
 from comitia.system import gc
 from comitia.system.io_thread import IOThread
@@ -66,3 +67,13 @@ def test_a_failed_job_frees_its_data_without_the_collector(attempt, monkeypatch)
         del batch
         thread.run_blocking(lambda: None)  # the thread remembers its last job
         assert reference() is None
+
+
+@pytest.mark.slow
+def test_a_thread_whose_last_job_has_failed_is_freed_when_it_ends():
+    batch = Batch()
+    reference = weakref.ref(batch)
+    with gc.paused():
+        IOThread("disk").submit(batch.write)
+        del batch
+        wait(lambda: reference() is None, "the release of the batch", 30)

@@ -169,7 +169,8 @@ class IOThread:
                 with self._lock:
                     if self._jobs.empty():
                         self._running = False
-                        return
+                        break
             else:
                 job.run()
                 del job
+        del self  # the traceback of a failed job keeps this frame, and `_last` keeps that job

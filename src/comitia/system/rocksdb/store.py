@@ -359,9 +359,10 @@ def _awaited(job: IOJob[bytes]) -> Iterator[bytes]:
 def _result(job: IOJob[T]) -> T:
     """Like `job.result`, for a caller that may outlive the store.
 
-    It raises a copy of the store's failure, so that the store does not keep the caller's frames.
+    It raises a copy of the error, so that neither the store nor the job keeps the caller's frames.
+    Those may hold the unread snapshots of other services, which keep all overwritten values.
     """
-    if isinstance(job.error, FileError):
+    if isinstance(job.error, FileError | OSError):
         gc.drop_tracebacks(job.error)
         raise copy.copy(job.error)
     return job.result()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from comitia.frontends.redis.actions import Action, DeferredReply
 from comitia.frontends.redis.client_state import ClientState
@@ -96,15 +97,20 @@ def _after_election(
     if nodes.leader is not None:
         return reply_for(nodes)
     end_s = time.monotonic() + ELECTION_S
+    return DeferredReply(partial(_poll_leader, connection, reply_for, end_s), reply_for(nodes))
 
-    def begin(done: Callable[[Reply], None]) -> None:
-        nodes = connection.nodes
-        if nodes.leader is None and time.monotonic() < end_s and not connection.closing:
-            asyncio.get_running_loop().call_later(POLL_S, begin, done)
-        else:
-            done(reply_for(nodes))
 
-    return DeferredReply(begin, reply_for(nodes))
+def _poll_leader(
+    connection: ClientState,
+    reply_for: Callable[[ReplicationView], Reply],
+    end_s: float,
+    done: Callable[[Reply], None],
+) -> None:
+    nodes, loop = connection.nodes, asyncio.get_running_loop()
+    if nodes.leader is None and time.monotonic() < end_s and not connection.closing:
+        loop.call_later(POLL_S, _poll_leader, connection, reply_for, end_s, done)
+    else:
+        done(reply_for(nodes))
 
 
 def _encode_fields(facts: dict[str, object]) -> dict[bytes, Reply]:
