@@ -84,7 +84,8 @@ class Audits(Section):
             return rested >= retry_ticks
         interval = self.options.audit_ms // self.options.status_ms
         interval = max(interval, REST_FACTOR * self.snapshot_ticks)
-        if self.executed.slot == self.attested_slot or self.is_snapshot_needed():
+        may_wait = self.executed.slot == self.attested_slot or self.is_snapshot_needed()
+        if may_wait and self.has_configuration_snapshot():
             interval *= IDLE_FACTOR
         # Members take turns, so that the first one's marker usually serves all.
         return rested >= interval + 2 * self.members.index(self.id)
@@ -95,6 +96,18 @@ class Audits(Section):
             executed < self.base.sequence and self.ticks - tick <= RETRY_TICKS
             for id, (tick, executed) in self.progress_reports.items()
             if id in self.others
+        )
+
+    def has_configuration_snapshot(self) -> bool:
+        """Have f + 1 members signed a snapshot since the members or their keys last changed?
+
+        Busy hosts skip the snapshot at a change.  Retired keys may have signed the earlier one, and
+        then a replica that knows only the present keys cannot install it.
+        """
+        since = self.configuration.since
+        return self.saved.sequence >= since or any(
+            sequence >= since and len(signers) > self.faults
+            for (sequence, _), signers in self.signers_of_later_snapshots().items()
         )
 
     @property

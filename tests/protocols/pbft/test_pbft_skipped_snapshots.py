@@ -1,0 +1,71 @@
+"""An audit makes up for the snapshot that busy hosts have skipped at a change of keys."""
+
+from __future__ import annotations
+
+import pytest
+from hand_world import HandWorld
+from test_pbft_evidence import BOTH_MODES, MEMBERS, World
+
+from comitia.kernel import Reconfigure
+from comitia.protocols.pbft import Symbolic
+from comitia.protocols.pbft.audits import IDLE_FACTOR
+
+pytestmark = pytest.mark.slow
+
+AUDIT_MS = 1000
+HALF_THE_IDLE_INTERVAL_MS = IDLE_FACTOR * AUDIT_MS // 2
+
+
+class BusyWorld(World):
+    """The hosts in `busy` skip every snapshot."""
+
+    busy = ()
+
+    def __init__(self, **options):
+        self.own_options = {id: {} for id in MEMBERS}
+        super().__init__(own_options=self.own_options, audit_ms=AUDIT_MS, **options)
+
+    def step(self, id, do, durable=True):
+        if id in self.busy:
+            HandWorld.step(self, id, do, durable)
+            self.nodes[id].requested_snapshots = ()
+        else:
+            super().step(id, do, durable)
+
+    def renew_key(self, member):
+        epoch = self.nodes[1].configuration.epoch + 1
+        for id in (1, 2):
+            self.ask(id, Reconfigure(epoch, frozenset(MEMBERS), frozenset(), ((member, b"new"),)))
+        self.elapse(lambda: all(node.configuration.epoch == epoch for node in self.nodes.values()))
+        self.own_options[member] = {"keys": Symbolic(member, b"new")}
+        self.restart(member)
+        self.elapse(lambda: all(node.reconfigure is None for node in self.nodes.values()))
+
+
+@BOTH_MODES
+def test_a_replica_that_knows_only_the_present_keys_waits_for_no_rare_audit(authenticator):
+    world = BusyWorld(authenticator=authenticator)
+    world.crash(4)
+    world.propose(1, "x")
+    world.elapse(lambda: world.nodes[1].proof)
+    world.busy = MEMBERS
+    world.renew_key(2)
+    world.renew_key(3)
+    world.own_options[4] = {"keys": Symbolic(4).knowing(world.nodes[1].keys.public)}
+    world.start(4)
+    world.wait(AUDIT_MS)
+    assert world.snapshots_sent and not world.installed
+    world.busy = ()
+    world.elapse(lambda: world.nodes[4].configuration.epoch == 2, HALF_THE_IDLE_INTERVAL_MS)
+
+
+@pytest.mark.parametrize("differs", [False, True], ids=["equal", "one of another format"])
+def test_audits_are_rare_again_once_the_present_keys_have_signed_a_snapshot(differs):
+    world = BusyWorld(corrupt={4} if differs else ())
+    world.own_options[4] = {"state_format": "next"}
+    world.restart(4)
+    world.renew_key(3)
+    world.wait(2 * AUDIT_MS)
+    executed = world.nodes[1].executed
+    world.wait(4 * AUDIT_MS)
+    assert world.nodes[1].executed == executed and bool(world.nodes[4].proof) != differs
