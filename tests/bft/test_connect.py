@@ -9,6 +9,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -209,20 +210,15 @@ def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_pat
             time.sleep(0.5)
             return CliRunner().invoke(main, ["status", "--client-config", str(cluster.client_file)])
 
-        def status_of_a_split():
-            """The split ends when the restarted replicas fetch the state of the others."""
-            result = status()
-            return "correct replicas have different states" in result.output and result
-
         def slots(name):
             return [getattr(status_of(cluster.http(id)), name) for id in cluster.ids]
 
-        with connect(Club, cluster.client_file) as club:
-            club.found()
-            wait(lambda: "Club.members holds a set" in status().output, "the warning", 60)
-            for _ in range(AUDITED_FIRST):
-                club.share()
-            club.join([f"farm{number}" for number in range(60, 0, -1)])
+        def status_of_a_new_split():
+            """If one replica skips an audit, its partner repairs itself alone, and so does that
+            replica later.  Then no f + 1 replicas report the split at the same time.
+            """
+            first = next(first_numbers)
+            club.join([f"farm{first + number}" for number in range(60, 0, -1)])
             joined = max(slots("applied"))
             wait(lambda: min(slots("snapshot")) >= joined, "a snapshot", 120)
             for id in (3, 4):
@@ -230,7 +226,18 @@ def test_a_set_of_a_released_class_is_named_and_its_split_accuses_nobody(tmp_pat
                 cluster.start(id)
             list(cluster.wait_until_served())
             club.share()
-        split = wait(status_of_a_split, "the split", 240)
+            for _ in range(60):
+                if "correct replicas have different states" in (result := status()).output:
+                    return result
+            return None
+
+        first_numbers = count(0, 60)
+        with connect(Club, cluster.client_file) as club:
+            club.found()
+            wait(lambda: "Club.members holds a set" in status().output, "the warning", 60)
+            for _ in range(AUDITED_FIRST):
+                club.share()
+            split = wait(status_of_a_new_split, "the split", 240)
         assert split.exit_code == 1 and " lies" not in split.output + status().output
         assert not any(status_of(cluster.http(id)).evidence for id in cluster.ids)
 
