@@ -7,10 +7,9 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Any
 
-import msgspec
-
 from comitia.embedded.divergence import OBJECT
 from comitia.embedded.machine import CHUNK, ObjectMachine, OutdatedCode, decode_head
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
@@ -68,6 +67,6 @@ def is_of_embedded_member(snapshot: Iterable[bytes]) -> bool:
     """Return whether the chunks `snapshot` are those of a member that `comitia.open` runs."""
     try:  # the first chunk has the members' sessions
         decode_head(next(islice(snapshot, 1, None), b""))
-    except msgspec.MsgspecError:
+    except MALFORMED:
         return False
     return True

@@ -21,6 +21,7 @@ from comitia.engine import directory
 from comitia.engine.client import EngineClient
 from comitia.engine.messages import Kind, Position
 from comitia.kernel import DecodeError
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.coverage_marks import mark
 from comitia.machines.file_owner import FileError
 from comitia.node.storage.snapshots import extend
@@ -45,7 +46,7 @@ def decode_header(chunk: bytes) -> Header:
     """Return the header in the first chunk of a snapshot.  Raises DecodeError."""
     try:
         header = msgspec.msgpack.decode(chunk, type=Header)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise DecodeError(f"no snapshot of databases: {error}") from error
     if not all(map(directory.DATABASE_NAME.fullmatch, header.databases)):
         raise DecodeError("the snapshot has a database with an invalid name")

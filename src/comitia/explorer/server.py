@@ -23,6 +23,7 @@ from comitia.explorer.page import page
 from comitia.explorer.runtime import Runtime, RuntimeUnavailable
 from comitia.explorer.site import runtime_files
 from comitia.kernel import Protocol
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.error_origin import locate_error
 from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
@@ -144,7 +145,7 @@ async def body(request: Request, kind: type[T]) -> T | Response:
         return text
     try:
         return msgspec.json.decode(text, type=kind)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         return error_response(400, str(error))
 
 

@@ -20,6 +20,7 @@ from comitia.failover.proxy import MAX_CLIENTS, Proxy, Route
 from comitia.failover.report import Report, alarms, describe
 from comitia.failover.requests import LongWrite, Request
 from comitia.failover.settings import Settings
+from comitia.kernel.codec import MALFORMED
 from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
@@ -113,9 +114,10 @@ class ControllerService(Listener[Any]):
             return 200, self._report(leader)
         try:
             request = msgspec.json.decode(body, type=Request)
-            text = await request.grant(leader)
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             return 400, {"error": str(error)}
+        try:
+            text = await request.grant(leader)
         except LongWrite as error:
             return 409, {"error": str(error), "retry": True}
         except Refused as error:

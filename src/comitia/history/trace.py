@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from comitia.errors import Error
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.persistent_map import Table
 
@@ -109,7 +110,7 @@ def read_trace(lines: Iterable[bytes | str]) -> tuple[Header, list[TraceEvent]]:
                 if event.kind not in KINDS:
                     raise TraceError(f"no event is called {event.kind!r}")
                 events.append(event)
-        except (msgspec.MsgspecError, TraceError) as error:
+        except (*MALFORMED, TraceError) as error:
             raise TraceError(f"line {number}: {error}") from error
     if header is None:
         raise TraceError("the trace is empty: it has not even a header")

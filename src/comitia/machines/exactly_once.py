@@ -26,6 +26,7 @@ import msgspec
 
 from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.coverage_marks import mark
 from comitia.kernel.placement import Placements
 from comitia.machines.file_owner import checkpoint_of, restore_from
@@ -376,7 +377,7 @@ class SessionTable:
                 origin: MemberSession(incarnation, first, unpack_replies(replies))
                 for origin, incarnation, first, replies in head.sessions
             }
-        except (msgspec.MsgspecError, ValueError) as error:
+        except (*MALFORMED, TypeError) as error:
             raise DecodeError(f"no snapshot of sessions: {error}") from error
         before, self._sessions = self._sessions, sessions  # a replay may `complete` them
         try:

@@ -549,6 +549,9 @@ class _SnapshotSections:
                 yield chunk
             elif chunk.startswith(_ESCAPED):
                 yield MARK + chunk[2:]
+            elif chunk == MARK:
+                self._error = DecodeError("a section of the snapshot names no state machine")
+                raise self._error
             else:
                 self.name = chunk[1:]
                 return

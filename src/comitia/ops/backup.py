@@ -24,7 +24,8 @@ from comitia.clients.admin import credentials, http_connection, replica_at
 from comitia.embedded.object_service import ObjectService
 from comitia.embedded.opaque_object import OpaqueObjectMachine, is_of_embedded_member
 from comitia.frontends.registry import FRONTENDS, server_factory
-from comitia.kernel import DecodeError, QuorumRule
+from comitia.kernel import QuorumRule
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.cluster_state import UnsupportedLevel
 from comitia.machines.file_owner import FileError
 from comitia.machines.multiplexer import Multiplexer
@@ -61,6 +62,8 @@ RETRY_TIMEOUT_S = 300.0
 RETRY_DELAY_S = 0.5
 CERTIFY_ATTEMPTS = 3
 
+MALFORMED_STATE = *MALFORMED, LookupError, TypeError, AttributeError, OverflowError
+"""For speed, a state machine does not check each value that it loads; its digest may then fail."""
 _KEYS = re.compile(r"(?:keys|nodes)=(\d+)")
 
 
@@ -429,12 +432,16 @@ def _load(
         raise BackupFailed(f"{error}; take another, or use an older one") from error
     except UnsupportedLevel as error:
         raise BackupFailed(f"{backup.path}: {error.for_stored_data}") from error
-    except (DecodeError, LookupError) as error:
-        raise BackupFailed(
-            f"{backup.path}: intact, but made by version {header.version} and not understood by "
-            f"this one: {error}"
-        ) from error
+    except MALFORMED_STATE as error:
+        raise _not_understood(backup, error) from error
     return service
+
+
+def _not_understood(backup: Backup, error: Exception) -> BackupFailed:
+    return BackupFailed(
+        f"{backup.path}: intact, but made by version {backup.header.version} and not understood by "
+        f"this one: {error}"
+    )
 
 
 def holds_object(service: ReplicatedService) -> bool:
@@ -486,8 +493,11 @@ def verify_backup(
             omitted_in(service),
             holds_object(service),
         )
-        digest = whole_digest(service.digest(), service.files.digest()())
-        facts, files = service.machine.facts(), service.files.sizes
+        try:
+            digest = whole_digest(service.digest(), service.files.digest()())
+            facts, files = service.machine.facts(), service.files.sizes
+        except MALFORMED_STATE as error:
+            raise _not_understood(backup, error) from error
         object_version = max(1, service.level) if isinstance(service, ObjectService) else None
         placed = service.sessions.placements.members
     if not backup.sealed:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from comitia.kernel.codec import MALFORMED
 from comitia.system.fsync import overwrite
 from comitia.tla.compiled_spec import State
 from comitia.tla.errors import SpecError
@@ -134,7 +135,7 @@ def decode_behaviour(text: bytes) -> SavedBehaviour:
     """Decode a file that `SavedBehaviour.write` wrote.  Raises SpecError."""
     try:
         return msgspec.json.decode(text, type=SavedBehaviour)
-    except msgspec.MsgspecError as error:
+    except MALFORMED as error:
         raise SpecError(f"this is no recorded run of a specification: {error}") from error
 
 

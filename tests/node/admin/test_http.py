@@ -88,6 +88,13 @@ def test_a_change_is_json_however_its_type_is_written(
     assert answers(f"{head}Content-Length: 2\n\n{{}}") == code
 
 
+@pytest.mark.parametrize("path", ["/leader", "/profile", "/verify", "/excerpts"])
+def test_deeply_nested_json_is_a_bad_request(answers: Callable[[str], int], path: str) -> None:
+    body = '{"unknown":' + "[" * 60_000
+    head = f"POST {path} HTTP/1.1\nHost: localhost\nContent-Type: application/json\n"
+    assert answers(f"{head}Content-Length: {len(body)}\n\n{body}") == 400
+
+
 def test_who_guesses_the_password_of_operators_is_told_to_wait(tmp_path: Path) -> None:
     def admits(user: str, password: str, source: str) -> bool:
         raise TooManyAttempts(f"{user} from {source} waits")

@@ -8,9 +8,8 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
-import msgspec
-
 from comitia.clients.sql.url import SqlTarget
+from comitia.kernel.codec import MALFORMED
 from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.system.sockets import is_readable
@@ -127,7 +126,7 @@ class Channel:
         del buffer[:end]
         try:
             return hrana.decode_server(body)
-        except msgspec.DecodeError as error:
+        except MALFORMED as error:
             raise ConnectionError(_NOT_SQL) from error
 
     def _explain_refusal(self) -> str:

@@ -19,6 +19,7 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.etcd import errors, long_reads, range_query, requests, transactions
 from comitia.machines.etcd.auto_compaction import Retention
@@ -507,7 +508,7 @@ class Etcd:
                     resuming = True
                 else:
                     (loading.keep if loading and kind == _LOADED else takers[kind])(records)
-        except (msgspec.MsgspecError, ValueError, LookupError) as error:
+        except (*MALFORMED, LookupError) as error:
             raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
         if store.pending:
             store.commit()

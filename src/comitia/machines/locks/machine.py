@@ -36,6 +36,7 @@ import msgspec
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import DecodeError
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.locks.state import (
     ClaimKind,
@@ -426,7 +427,7 @@ class LockMachine:
             state.floor, state.resuming = head.floor, head.resuming
             for chunk in rest:
                 _restore(state, msgspec.msgpack.decode(chunk, type=_RowsWithVotes))
-        except (msgspec.MsgspecError, LookupError, ValueError) as error:
+        except (*MALFORMED, LookupError) as error:
             raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
         self._state = state
         woken |= dict.fromkeys(state.sessions)

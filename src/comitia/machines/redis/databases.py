@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal, Self
 import msgspec
 
 from comitia.kernel import DecodeError
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.cluster_state import ClusterState
 from comitia.machines.contents import USERS, ContentQuery, Contents, single_part
 from comitia.machines.locks import LockMachine
@@ -79,7 +80,7 @@ def read_header(snapshot: Iterator[bytes]) -> SnapshotHeader:
     """Take the first chunk from `snapshot`, and decode it.  Raises DecodeError."""
     try:
         header = _decode(next(snapshot, b""))
-    except msgspec.DecodeError as error:
+    except MALFORMED as error:
         raise DecodeError(f"no snapshot of {FORMATS[-1]}: {error}") from error
     if header.format not in FORMATS:
         raise DecodeError(f"a snapshot of {header.format!r}, want {FORMATS[-1]!r}")
@@ -354,7 +355,7 @@ class Databases:
                     coordination += part.values.values()  # type: ignore[arg-type]
                 else:
                     self.scripts.restore(part.number - COUNT, part.values)
-        except (msgspec.DecodeError, LookupError, ValueError, TypeError) as error:
+        except (*MALFORMED, LookupError, TypeError) as error:
             raise DecodeError(f"no snapshot of {FORMATS[-1]}: {error}") from error
         if coordination:
             self.coordination.restore(coordination)

@@ -39,7 +39,7 @@ from typing import Any, Final
 import msgspec
 
 from comitia.extension import USED, native
-from comitia.kernel import DecodeError
+from comitia.kernel import DecodeError, codec
 from comitia.machines.contents import ContentQuery, Contents, keyed_contents, single_part
 from comitia.machines.reply import Reply
 from comitia.machines.safe_points import SafePoints
@@ -475,7 +475,7 @@ class ZooKeeper:
                 sessions.update(rows)
             for chunk in rest:
                 tree.restore(chunk, acls)
-        except (msgspec.MsgspecError, struct.error) as error:
+        except (*codec.MALFORMED, struct.error) as error:
             raise DecodeError(f"no snapshot of a ZooKeeper tree: {error}") from error
         if tree.get(b"/") is None:
             raise DecodeError("no snapshot of a ZooKeeper tree: it lacks the root")

@@ -22,6 +22,7 @@ from starlette.types import Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from comitia.kernel import Members, NodeId, QuorumRule, Replica, replace
+from comitia.kernel.codec import MALFORMED
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
 from comitia.node.admin.attestation import attest_status, can_attest
@@ -338,7 +339,7 @@ class AdminApi:
             return body
         try:
             options = msgspec.json.decode(body, type=ProfileRequest)
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             return error_response(400, str(error))
         self._profiling = True
         try:
@@ -357,7 +358,7 @@ class AdminApi:
             return body
         try:
             prefix = msgspec.json.decode(body, type=ExcerptRequest).prefix.encode()
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             return error_response(400, str(error))
         reporters = self._host.application.reporters
         found = {name: reporter.excerpt(prefix) for name, reporter in reporters.items()}
@@ -514,7 +515,7 @@ class AdminApi:
             return body
         try:
             options = msgspec.json.decode(body, type=VerifyRequest)
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             return error_response(400, str(error))
         if (reason := self._host.waiting) is not None:
             return error_response(503, reason)
@@ -566,6 +567,9 @@ class AdminApi:
             return error_response(409, f"members of {self._host.protocol.name} sign nothing")
         try:
             options = msgspec.json.decode(body, type=CertifyRequest)
+        except MALFORMED as error:
+            return error_response(400, str(error))
+        try:
             match step:
                 case "prepare":
                     await self.certification.prepare(options, owner)
@@ -578,8 +582,6 @@ class AdminApi:
                     self.certification.release(options.challenge, owner)
                 case _:
                     return error_response(404, "Not Found")
-        except msgspec.MsgspecError as error:
-            return error_response(400, str(error))
         except SnapshotBusy as error:
             return error_response(409, str(error))
         return json_response({"done": True})
@@ -619,7 +621,7 @@ class AdminApi:
             return body
         try:
             details = await asyncio.wait_for(perform(body), OPERATION_S)
-        except (msgspec.MsgspecError, ValueError) as error:
+        except MALFORMED as error:
             drop_tracebacks(error)
             return error_response(400, str(error))
         except OperationRefused as error:

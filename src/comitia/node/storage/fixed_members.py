@@ -19,6 +19,7 @@ import msgspec
 
 from comitia.kernel import NodeId, replace
 from comitia.kernel.admission import Disk, Introduction, cluster_id
+from comitia.kernel.codec import MALFORMED
 from comitia.node.storage.identity import AdmissionGate, OutdatedDisk
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport.frames import FrameError
@@ -86,7 +87,7 @@ class FixedMembersGate(AdmissionGate):
         """Record the length of the log of `peer`.  Raises FrameError."""
         try:
             self.admission.note_disk(peer, _decode(payload))
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             raise FrameError(f"no length of a log: {error}") from error
 
     def _stop(self, is_older_copy: bool) -> str:
