@@ -5,6 +5,7 @@ serve` runs, with their storage, peer connections, leases and front ends; the si
 only what lies behind `comitia.system.seams`.  One seed gives one run.
 
 - `world`, `process`, `threads`, `network` and `disk` stand in for the operating system;
+  `bandwidth` limits that network;
   `sqlite_vfs` and `store_database` bring the files of SQLite and of the disk store to that disk.
 - `cluster` runs members there, and `faults` breaks them, with `injection`, `data_faults` and
   `backups`, at the events that `aiming` picks.

@@ -443,6 +443,12 @@ class SimulatedCluster:
         links = product(inside, [other for other in self.members if other not in inside])
         return self.cut(*(pair for one, other in links for pair in ((one, other), (other, one))))
 
+    def carried_bytes(self, source: int | None = None, to: int | None = None) -> int:
+        """Return the bytes that have passed between members; only those of `source` or for `to`."""
+        pairs = product([source] if source else self.members, [to] if to else self.members)
+        links = (self.machine(a).link_to(self.machine(b)) for a, b in pairs if a != b)
+        return sum(link.carried_bytes for link in links)
+
     # -- operating --
 
     @cached_property

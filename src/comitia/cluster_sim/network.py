@@ -10,8 +10,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import cache
+from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from comitia.cluster_sim.bandwidth import Flow, Line
 
 if TYPE_CHECKING:
     from comitia.cluster_sim.process import Process
@@ -44,7 +47,13 @@ class Link:
     """One direction of the path between two machines."""
 
     def __init__(self, source: Machine, target: Machine) -> None:
-        self._world = source.world
+        self._world, self.source = source.world, source
+        self.lines = source.line_up, target.line_down
+        self.is_local = source is target
+        """Whether the link bypasses its `lines`, as within one site."""
+        self.carried_bytes = 0
+        self.stalled: dict[Flow, None] = {}
+        """The flows that wait for the end of a cut."""
         self.rng = Random(f"{source.world.seed} link {source.name} {target.name}")
         self.slowdown = 1.0
         """The factor by which delays are longer than usual."""
@@ -54,6 +63,16 @@ class Link:
         """The probability that a segment of data is lost, and its connection reset."""
         self._cuts = 0 if source is target else source.isolations + target.isolations
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+
+    @property
+    def limits(self) -> list[Line]:
+        """The lines that limit the bandwidth of this link at present."""
+        return [] if self.is_local else [line for line in self.lines if line.bytes_a_s < inf]
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether the link delivers nothing at present."""
+        return self._cuts > 0
 
     def send(self, after_s: float, not_before_s: float, *call: Any) -> float:
         """Let the target run `call`, a function and its arguments, one delay after the time
@@ -80,6 +99,9 @@ class Link:
         held, self._held = self._held, []
         for action, arguments in held:
             self._arrive(action, arguments)
+        stalled, self.stalled = self.stalled, {}
+        for flow in stalled:
+            flow.resume()
 
 
 class SocketStandIn:
@@ -216,6 +238,7 @@ class Endpoint(asyncio.Transport):
         self._inbox: deque[bytes | Control] = deque()
         self._outbox: list[bytes] = []
         self._arrival_s = 0.0  # of the last segment, which later ones must not overtake
+        self._flow: Flow | None = None  # from the first segment on that meets a limited line
         self._unread = 0  # the bytes that were written here and that the peer has not read
         self._high_water = HIGH_WATER_BYTES
         self._reading, self._closed, self._choked = True, False, False
@@ -284,9 +307,23 @@ class Endpoint(asyncio.Transport):
             self._send(data)
 
     def _send(self, segment: bytes | Control) -> None:
-        if self.process.machine.powered:
-            now_s = max(self.process.now, self.process.world.now)
-            self._arrival_s = self._link.send(now_s, self._arrival_s, self.peer._arrive, segment)
+        machine, world = self.process.machine, self.process.world
+        if not machine.powered:
+            return
+        now_s = max(self.process.now, world.now)
+        if self._flow is None and self._link.limits:
+            self._flow = Flow(self._link, lambda crossed: self._propagate(world.now, crossed))
+        if self._flow is None:
+            self._propagate(now_s, segment)
+            return
+        if segment is Control.RESET:  # the kernel still sends what it has taken
+            world.schedule(now_s, self._flow.truncate, machine.socket_bytes)
+        world.schedule(now_s, self._flow.send, segment)
+
+    def _propagate(self, now_s: float, segment: bytes | Control) -> None:
+        if isinstance(segment, bytes):
+            self._link.carried_bytes += len(segment)
+        self._arrival_s = self._link.send(now_s, self._arrival_s, self.peer._arrive, segment)
 
     def get_write_buffer_size(self) -> int:
         """Return the unread bytes that do not fit into the buffers of the two kernels."""
@@ -307,6 +344,8 @@ class Endpoint(asyncio.Transport):
     # -- receiving --
 
     def _arrive(self, segment: bytes | Control) -> None:
+        if self._flow is not None and segment is Control.RESET:
+            self._flow.truncate(0)
         if not self._closed:
             self._inbox.append(segment)
             self._poll()

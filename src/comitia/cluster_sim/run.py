@@ -172,7 +172,7 @@ def run(protocol: Protocol, plan: Plan, scenario: Scenario | None = None) -> Run
     they are, without any finalizer running, and no run sees what an earlier one has left behind.
     """
     check_supported(protocol, plan.service)
-    if protocol.byzantine is not None and (scenario is not None or not plan.faulty):
+    if protocol.byzantine is not None and not plan.faulty:
         raise ValueError(f"{protocol.name} runs no scenario: comitia sim {protocol.name} --cluster")
     _import_everything(
         protocol, plan.service and SIMULATED_WORKLOADS[plan.service].module_of(plan.mix)
@@ -351,6 +351,13 @@ async def _main(
     workload: TortureWorkload | None,
     scenario: ScenarioRun | None,
 ) -> None:
+    if isinstance(cluster, ByzantineCluster) and scenario is not None:
+        cluster.checks_members = False
+        await cluster.start_all()
+        await cluster.wait_until_healthy()
+        scenario.prepare()
+        await scenario.run()
+        return
     if isinstance(cluster, ByzantineCluster):
         assert workload is not None
         cluster.hurry_clients = partial(_hurry, workload)

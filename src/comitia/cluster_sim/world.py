@@ -16,11 +16,13 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import cache
 from heapq import heappop, heappush
+from math import inf
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from comitia.cluster_sim import network
+from comitia.cluster_sim.bandwidth import BYTES_A_MBIT, QUEUE_MS, Line
 from comitia.cluster_sim.disk import Disk, path_of
 from comitia.cluster_sim.process import Process, ThreadLoop, describe
 from comitia.cluster_sim.store_database import SimulatedDatabase
@@ -85,6 +87,7 @@ class Machine:
         """The processor time for each turn of the event loop, and for each executed command."""
         self.socket_bytes = 256 << 10
         """How many bytes a connection takes from this machine before its peer reads any."""
+        self.line_up, self.line_down = Line(world), Line(world)
         self.expects: Callable[[BaseException], bool] = lambda error: False
         """Tells whether a fault explains an exception that has reached the event loop."""
         self.on_exit: Callable[[int], None] = lambda code: world.fail(
@@ -108,6 +111,22 @@ class Machine:
         if target not in self._links:
             self._links[target] = network.Link(self, target)
         return self._links[target]
+
+    def set_bandwidth(
+        self, mbit: float | None, *, up_mbit: float | None = None, queue_ms: float = QUEUE_MS
+    ) -> None:
+        """Limit this machine to `mbit` Mbit/s in each direction from now on; None ends the limit.
+
+        `up_mbit` is another rate for sending.  A busy line delays every packet by `queue_ms`.
+        """
+        down = inf if mbit is None else mbit
+        up = down if up_mbit is None else up_mbit
+        if not (down > 0 and up > 0):
+            raise ValueError(f"a bandwidth must be above 0 Mbit/s, and not {min(down, up)}")
+        if not queue_ms >= 0:
+            raise ValueError(f"queue_ms must be at least 0, and not {queue_ms}")
+        for line, rate in ((self.line_up, up), (self.line_down, down)):
+            line.bytes_a_s, line.queue_s = rate * BYTES_A_MBIT, queue_ms / 1000
 
     def external_links(self) -> list[network.Link]:
         """Return the links to and from all other machines."""
