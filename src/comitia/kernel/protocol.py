@@ -4,13 +4,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from comitia._deprecated.members import old_members
 from comitia.kernel.codec import Codec
 from comitia.kernel.invariant import Invariant
+from comitia.kernel.message import Message
 from comitia.kernel.model import Model
 from comitia.kernel.node import Node, NodeId, Timer
 from comitia.kernel.quorum_rule import QuorumNeeds
@@ -129,6 +130,11 @@ class Protocol:
     """The options whose defaults keep a removed member from deposing the leader again and again.
 
     The simulator does not check LeaderStays if it draws their values and may remove members.
+    """
+    repetition_key: Callable[[Message], Hashable] | None = None
+    """Returns equal keys for messages that repeat each other although they differ, or else None.
+
+    A host sends no large message while the connection carries an equal one, or one with its key.
     """
 
     @property

@@ -24,6 +24,7 @@ from comitia.node.node_state import NodeState
 from comitia.node.snapshots import Snapshots
 from comitia.node.timers import Timers
 from comitia.node.transport import frames
+from comitia.node.transport.in_flight import LARGE_BYTES
 from comitia.system.logging import Logger
 
 RESTORED_BYTES = 2 << 20
@@ -90,7 +91,14 @@ class Delivery(NodeState):
             return
         if message != self._last_encoded[0]:  # a message to several peers is encoded once
             self._last_encoded = (message, self.protocol.codec.encode(message))
-        self.links.send(to, frames.MESSAGE, self._last_encoded[1])
+        payload, protocol = self._last_encoded[1], self.protocol
+        # The crash-fault logs infer a loss from a heartbeat that arrives before an earlier entry.
+        # They keep one order, and `timeout_extension.py` takes arriving bytes for heartbeats.
+        stream = None if protocol.byzantine is None else type(message).__name__
+        key = None
+        if protocol.repetition_key is not None and len(payload) >= LARGE_BYTES:
+            key = protocol.repetition_key(message)
+        self.links.send(to, frames.MESSAGE, payload, stream, key)
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         """Apply a decided value, or put it back if the application must first read its disk."""

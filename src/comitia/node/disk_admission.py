@@ -129,7 +129,8 @@ class DiskAdmission:
         assert self._fixed is not None
         if (payload := self._fixed.announcement(self._storage.mark)) is not None:
             for peer in self._links.connected:  # a version without admission ignores this frame
-                self._links.send(peer, frames.APPLICATION, payload)
+                # In a stream of its own, it never waits, and so no vote overtakes it.
+                self._links.send(peer, frames.APPLICATION, payload, stream="marks")
 
     def on_refused(self, reason: str) -> None:
         """Handle a peer's refusal of this member's handshake."""

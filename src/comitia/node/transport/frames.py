@@ -24,6 +24,11 @@ REPAIR = 14, 15, 16
 """Like `OFFER`, `CHUNK` and `PROGRESS`, for the snapshot that a damaged member has asked for."""
 RELAY = 17
 """In place of HELLO and WELCOME, on a connection that then carries an operator's request."""
+FRAGMENT = 18
+"""The next bytes of a large frame; sent only if `Handshake.takes_fragments`."""
+
+STREAMS = {OFFER: CHUNK, REPAIR[0]: REPAIR[1]}
+"""The kinds that must not overtake another kind.  Each other kind is a stream of its own."""
 
 LIMIT = MAX_MESSAGE_BYTES
 """The largest payload."""
@@ -31,6 +36,10 @@ CLIENT_LIMIT = LIMIT // 8
 """The largest payload from a client."""
 HANDSHAKE_LIMIT = 1 << 16
 """The largest payload before the other side has identified itself."""
+MIN_FRAGMENT_BYTES = 1 << 10
+"""Only a frame's last fragment may be shorter, since the throttle counts only whole frames."""
+MAX_FRAGMENT_BYTES = 2 << 20
+"""The largest payload of a fragment, and of any frame between two fragments."""
 
 _HEADER = struct.Struct("<IIB")
 HEADER_BYTES = _HEADER.size
@@ -47,16 +56,22 @@ def frame(kind: int, payload: bytes) -> bytes:
 
 
 class FrameReader:
-    """Splits a byte stream into frames, and buffers at most one incomplete frame."""
+    """Splits a byte stream into frames, and reassembles a frame that comes in fragments."""
 
     def __init__(self, limit: int = HANDSHAKE_LIMIT) -> None:
         self.limit = limit
         self._partial_frame = bytearray()
+        self._fragments = bytearray()
 
     @property
     def unfinished(self) -> bool:
         """Whether an incomplete frame is buffered."""
-        return bool(self._partial_frame)
+        return bool(self._partial_frame or self._fragments)
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The bytes that have arrived of incomplete frames."""
+        return len(self._partial_frame) + len(self._fragments)
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
         """Return the (kind, payload) pairs that `data` completes; raises FrameError."""
@@ -70,19 +85,40 @@ class FrameReader:
             length, crc, kind = _HEADER.unpack_from(buffer, start)
             if length > self.limit:
                 raise FrameError(f"a frame of {length} bytes, more than {self.limit}")
+            if length > MAX_FRAGMENT_BYTES and (self._fragments or kind == FRAGMENT):
+                raise FrameError(f"a frame of {length} bytes among fragments")
             end = start + HEADER_BYTES + length
             if end > size:
                 break
             payload = bytes(memoryview(buffer)[start + HEADER_BYTES : end])
             if google_crc32c.extend(kind, payload) != crc:
                 raise FrameError(f"a corrupt frame of kind {kind} and {length} bytes")
-            frames.append((kind, payload))
+            if kind != FRAGMENT:
+                frames.append((kind, payload))
+            elif (whole := self._reassemble(payload)) is not None:
+                frames.append(whole)
             start = end
         if buffer is self._partial_frame:
             del self._partial_frame[:start]
         else:
             self._partial_frame += memoryview(data)[start:]
         return frames
+
+    def _reassemble(self, fragment: bytes) -> tuple[int, bytes] | None:
+        """Return the kind and the payload of the frame that `fragment` completes, if any."""
+        self._fragments += fragment
+        if len(self._fragments) < MIN_FRAGMENT_BYTES:
+            raise FrameError(f"a first fragment of {len(fragment)} bytes")
+        length, crc, kind = _HEADER.unpack_from(self._fragments)
+        if length > self.limit:
+            raise FrameError(f"fragments of {length} bytes, more than {self.limit}")
+        missing = HEADER_BYTES + length - len(self._fragments)
+        if missing > 0 and len(fragment) >= MIN_FRAGMENT_BYTES:
+            return None
+        payload, self._fragments = bytes(memoryview(self._fragments)[HEADER_BYTES:]), bytearray()
+        if missing or google_crc32c.extend(kind, payload) != crc:
+            raise FrameError(f"corrupt fragments of kind {kind} and {length} bytes")
+        return kind, payload
 
 
 def slow_checksums() -> str | None:

@@ -41,6 +41,8 @@ class Handshake(Record):
     """See `comitia.node.member_settings`; empty from clients and from older versions."""
     relays: bool = False
     """Whether the sender accepts `frames.RELAY`."""
+    takes_fragments: bool = False
+    """Whether the sender understands `frames.FRAGMENT`."""
 
 
 class HandshakeError(ValueError):

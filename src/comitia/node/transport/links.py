@@ -3,6 +3,9 @@
 A node dials every other node and sends on the connection that it dialled; from that connection it
 reads only the peer's handshake and the answers to its pings.  By contract, messages may be lost: if
 a message cannot be sent, or would overfill a queue, it is dropped and counted.
+
+A connection suppresses copies of the large messages that it still carries (`in_flight.py`), and
+lets short frames overtake bulk data (`send_queue.py`).
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ import contextlib
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from typing import Any, Protocol
 
 from comitia.kernel import NodeId
@@ -34,6 +37,7 @@ from comitia.node.transport.dial_results import DialResults
 from comitia.node.transport.dialer import Dialer
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.handshake import Handshake, disk_of
+from comitia.node.transport.in_flight import LARGE_BYTES
 from comitia.node.transport.newcomers import Newcomers
 from comitia.node.transport.peer_connection import (
     HANDSHAKE_TIMEOUT_S,
@@ -55,6 +59,8 @@ QUEUE_BYTES, QUEUE_MEMORY_DIVISOR = 64 << 20, 16
 """The send queue of a peer holds at most `QUEUE_BYTES`, and at most 1/`QUEUE_MEMORY_DIVISOR` of the
 process's memory; further messages are dropped.  That of a client holds `frames.CLIENT_LIMIT`.
 """
+VOTES_DIVISOR = 16
+"""Short frames may exceed a full queue by 1/`VOTES_DIVISOR` of its size."""
 MAX_WARNINGS = 256
 """The most warnings that are remembered; a caller can claim any ID."""
 PING_S = 1.0
@@ -158,6 +164,8 @@ class PeerLinks:
         self.nonce = random.token_bytes(16)
         self.unidentified: dict[InboundConnection, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
+        self.suppressed_bytes = 0
+        """The bytes of copies that were not sent, because a connection still carried them."""
         self.inbound_count = 0
         """How many connections peers have opened; after each, a peer may run another version."""
         self.dropped: Counter[NodeId] = Counter()
@@ -259,28 +267,60 @@ class PeerLinks:
         """Return the seconds since this node last heard from `peer`, which must be connected."""
         return asyncio.get_running_loop().time() - self._outbound[peer].last_received_s
 
-    def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
-        """Queue a frame for `to` until `flush`; return False if it was dropped."""
+    def send(
+        self, to: NodeId, kind: int, payload: bytes, stream: Hashable = None, key: Hashable = None
+    ) -> bool:
+        """Queue a frame for `to` until `flush`; return False if it was dropped.
+
+        Frames keep their order within a `stream`, by default that of their kind.  A large frame
+        counts as sent if the connection to a member still carries one with its `key`.  The default
+        key of a protocol's message is its length and checksum; other kinds have none.
+        """
         connection: PeerConnection | None = (self._outbound if to > 0 else self._inbound).get(to)
-        if len(payload) > frames.LIMIT:
+        if (size := len(payload)) > frames.LIMIT:
             reason = f"one of kind {kind} exceeds {frames.LIMIT} bytes"
-            self._warn_once("message dropped", to, reason, bytes=len(payload))
+            self._warn_once("message dropped", to, reason, bytes=size)
             connection = None
         room = self._queue_bytes if to > 0 else frames.CLIENT_LIMIT
-        if (
-            connection is None
-            or not connection.ready
-            or connection.buffered_bytes() + connection.unsent_bytes > room
-        ):
+        if connection is None or not connection.ready:
+            self.dropped[to] += 1
+            return False
+        written, queue = connection.buffered_bytes() + connection.unsent_bytes, connection.queue
+        is_direct = size < LARGE_BYTES
+        if queue.size or not is_direct:
+            stream = stream or frames.STREAMS.get(kind, kind)
+            is_direct = is_direct and stream not in queue.streams
+        # A queue that is full of bulk data still leaves room for votes.
+        if written + queue.size > room and not (is_direct and written < room // VOTES_DIVISOR):
             self.dropped[to] += 1
             return False
         if not connection.unsent_frames:
             self._unflushed.append(connection)
-        connection.unsent_frames.append(frames.frame(kind, payload))
-        connection.unsent_bytes += len(payload)
+        frame = frames.frame(kind, payload)
+        if is_direct:
+            connection.unsent_frames.append(frame)
+            connection.unsent_bytes += size
+        else:
+            if size < LARGE_BYTES:
+                key = None
+            elif key is None and kind == frames.MESSAGE:
+                key = frame[: frames.HEADER_BYTES]
+            if not connection.add(frame, stream, key):
+                self.suppressed_bytes += size
+                return True
         self.sent_frames += 1
-        self.sent_bytes += len(payload)
+        self.sent_bytes += size
         return True
+
+    def waiting_bytes(self, peer: NodeId) -> int:
+        """Return the bytes for `peer` that are queued here, or known not to be acknowledged."""
+        outbound = self._outbound.get(peer)
+        return 0 if outbound is None else outbound.waiting_bytes
+
+    def arriving_bytes(self, peer: NodeId) -> int:
+        """Return the bytes that have arrived of an incomplete frame from `peer`."""
+        connection = (self._inbound if self.identity.node > 0 else self._outbound).get(peer)
+        return 0 if connection is None else connection.arriving_bytes
 
     def flush(self) -> None:
         """Send the queued frames, with one write call per connection."""
@@ -513,6 +553,7 @@ class PeerLinks:
                 supports_successor=True,
                 settings=settings,
                 relays=self.on_relay is not None,
+                takes_fragments=True,
             )
         )
 

@@ -5,9 +5,10 @@ connection.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Protocol, cast
 
 from comitia.kernel import NodeId
@@ -15,6 +16,8 @@ from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import frames, handshake
 from comitia.node.transport.frames import FrameError, FrameReader
 from comitia.node.transport.handshake import Handshake, HandshakeError
+from comitia.node.transport.in_flight import LARGE_BYTES, InFlight
+from comitia.node.transport.send_queue import QueuedFrame, SendQueue
 from comitia.node.transport.throttle import Throttle
 from comitia.system.logging import Logger
 
@@ -28,6 +31,10 @@ KEEPALIVE_INTERVAL_S = 0.1
 """How often a peer gives a sign of life while a large message delays its answers to pings."""
 PING_BYTES = 8
 """A ping holds its sender's time in microseconds, and the pong repeats it."""
+ACK_DELAY_S = 0.05
+"""A ping follows a large message after this time, so that one pong acknowledges many."""
+WRITE_BUFFER_BYTES, SOCKET_UNSENT_BYTES = 16 << 10, 64 << 10
+"""With more unsent bytes in the event loop and in the kernel, large frames wait in `SendQueue`."""
 MAX_REASON_BYTES, MAX_NAME_BYTES = 500, 100
 """The reason of a refusal and the name of a successor are cut to these lengths."""
 
@@ -127,6 +134,8 @@ class PeerConnection(asyncio.Protocol):
         """Whether the other side accepts frames."""
         self.unsent_frames: list[bytes] = []
         self.unsent_bytes = 0
+        self.queue = SendQueue()
+        """Only a connection that this node has dialled uses it: replies keep their order."""
         self._loop = asyncio.get_running_loop()
 
     def data_received(self, data: bytes) -> None:
@@ -205,16 +214,33 @@ class PeerConnection(asyncio.Protocol):
         """
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
+    @property
+    def arriving_bytes(self) -> int:
+        """The bytes that have arrived of an incomplete frame."""
+        return self._reader.buffered_bytes
+
+    def add(self, frame: bytes, stream: Hashable, key: Hashable) -> bool:
+        """Keep `frame` for `flush`; return False if the connection carries one with its `key`."""
+        self.unsent_frames.append(frame)
+        self.unsent_bytes += len(frame)
+        return True
+
     def flush(self) -> None:
-        """Write all buffered frames with a single call."""
+        """Write all buffered frames with a single call, and then those of the send queue."""
         assert self.transport is not None
         data = (
             self.unsent_frames[0] if len(self.unsent_frames) == 1 else b"".join(self.unsent_frames)
         )
         self.unsent_frames.clear()
         self.unsent_bytes = 0
-        if not self.transport.is_closing():
+        if data and not self.transport.is_closing():
             self.transport.write(data)
+        if self.queue.size:
+            self._drain()
+
+    def _drain(self) -> None:
+        """Write from the send queue until the socket takes no more."""
+        raise NotImplementedError
 
     def close(self) -> None:
         """Abort the connection, and discard the frames that wait."""
@@ -367,29 +393,111 @@ class OutboundConnection(PeerConnection):
         self.last_keepalive_s = 0.0
         """When the peer last said that a large message was still arriving."""
         self._last_pong = b""
+        self.in_flight = InFlight()
+        self._last_ping_us = 0
+        self._is_ack_scheduled = False
+        self._blocked_since_s: float | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports do not inherit from asyncio's.
         self.transport = transport = cast(asyncio.Transport, transport)
         no_delay(transport)
+        limit_unsent(transport)
         transport.write(
             frames.frame(frames.HELLO, self._links.encode_handshake(self._peer, self._links.nonce))
         )
 
     def connection_lost(self, error: Exception | None) -> None:
         self.ready = False
+        self.queue = SendQueue()  # frees the frames at once
         if not self.lost.done():
             self.lost.set_result(None)
+
+    def add(self, frame: bytes, stream: Hashable, key: Hashable) -> bool:
+        queue, size, now_s = self.queue, len(frame), self._loop.time()
+        if key is not None and self.in_flight.carries(key, now_s):
+            return False
+        is_congested = (
+            queue.size
+            or self._blocked_since_s is not None
+            or self.unsent_bytes + size > queue.fragment_bytes
+        )
+        if is_congested and (size >= LARGE_BYTES or stream in queue.streams):
+            queue.add(stream, QueuedFrame(frame, key, now_s))
+            if key is not None:
+                self.in_flight.on_queued(key)
+        else:
+            self.unsent_frames.append(frame)
+            self.unsent_bytes += size
+            if key is not None:
+                self._on_written(key, size, 0.0)
+        return True
+
+    def _drain(self) -> None:
+        assert self.transport is not None
+        queue = self.queue
+        while queue.size and self._blocked_since_s is None and not self.transport.is_closing():
+            parts, size = [], 0
+            while queue.size and size < queue.fragment_bytes:
+                data, frame = queue.take()
+                parts.append(data)
+                size += len(data)
+                if frame is not None and frame.key is not None:
+                    self._on_written(frame.key, len(frame.data), self._loop.time() - frame.since_s)
+            self.transport.write(b"".join(parts))
+            if size >= queue.fragment_bytes and not self.buffered_bytes():
+                queue.adapt(0.0)
+
+    def pause_writing(self) -> None:
+        self._blocked_since_s = self._loop.time()
+
+    def resume_writing(self) -> None:
+        if self._blocked_since_s is not None and self.queue.size:
+            self.queue.adapt(self._loop.time() - self._blocked_since_s)
+            self._loop.call_soon(self.flush)  # the transport is in the middle of a write
+        self._blocked_since_s = None
+
+    def _on_written(self, key: Hashable, size: int, queued_s: float) -> None:
+        self.in_flight.on_written(key, size, queued_s)
+        if not self._is_ack_scheduled:
+            self._is_ack_scheduled = True
+            self._loop.call_later(ACK_DELAY_S, self._request_ack)
+
+    def _request_ack(self) -> None:
+        self._is_ack_scheduled = False
+        if self.ready:
+            self._write_ping(measures_rtt=False)
+
+    def _write_ping(self, measures_rtt: bool, report_frame: bytes = b"") -> None:
+        """Write a ping with a new time, which is even if its round trip is that of the line."""
+        if self.unsent_frames:  # its pong will acknowledge them
+            self.flush()
+        now_s = self._loop.time()
+        ping_us = max(int(now_s * 1e6), self._last_ping_us + 2) // 2 * 2 + (not measures_rtt)
+        self._last_ping_us = ping_us
+        self.in_flight.expire(now_s)
+        self.in_flight.on_ping(ping_us)
+        ping = frames.frame(frames.PING, ping_us.to_bytes(PING_BYTES, "big"))
+        self._write_unless_full(ping + report_frame, frames.LIMIT)  # they wake the peer once
+
+    @property
+    def waiting_bytes(self) -> int:
+        """See `PeerLinks.waiting_bytes`."""
+        written = self.unsent_bytes + self.buffered_bytes()
+        queued = self.queue.size - self.queue.offset
+        return queued + max(written, self.in_flight.unacknowledged_bytes)
 
     def _on_frame(self, kind: int, payload: bytes) -> None:
         self.answered = True
         if kind == frames.PONG and len(payload) == PING_BYTES:
-            pinged_s = int.from_bytes(payload, "big") / 1e6
+            ping_us = int.from_bytes(payload, "big")
+            pinged_s = ping_us / 1e6
+            self.in_flight.on_pong(ping_us, self.last_received_s)
             if payload == self._last_pong:
                 self.last_keepalive_s = self.last_received_s
             # Otherwise the ping has waited behind a large message.
-            elif self.last_keepalive_s < pinged_s:
-                self._links.on_pong(self._peer, self.last_received_s - pinged_s)
+            elif self.last_keepalive_s < pinged_s and ping_us % 2 == 0:
+                self._links.on_pong(self._peer, max(0.0, self.last_received_s - pinged_s))
             self._last_pong = payload
         elif kind == frames.WELCOME and not self.ready:
             welcome = handshake.decode(payload)
@@ -400,6 +508,7 @@ class OutboundConnection(PeerConnection):
                 raise HandshakeError(reason)
             self.ready = self.welcomed = True
             self.supports_reports, self.relays = welcome.report is not None, welcome.relays
+            self.queue.may_fragment = welcome.takes_fragments
             if self._links.identity.node < 0:  # only a client gets more than pongs here
                 self._reader.limit = frames.LIMIT
             # Ping before any message, so that the peer has a pong to repeat during a large one.
@@ -438,14 +547,22 @@ class OutboundConnection(PeerConnection):
         if now_s - self.last_received_s > SILENCE_TIMEOUT_S:
             self.transport.abort()
         elif self.ready:
-            ping = frames.frame(frames.PING, int(now_s * 1e6).to_bytes(PING_BYTES, "big"))
             report_frame = frames.frame(frames.REPORT, report) if self.supports_reports else b""
-            self._write_unless_full(ping + report_frame, frames.LIMIT)  # they wake the peer once
+            self._write_ping(measures_rtt=True, report_frame=report_frame)
 
     def send_report(self) -> None:
         """Send this node's status report to the peer, if the peer's version supports reports."""
         if self.ready and self.supports_reports and self.transport is not None:
             self._write_unless_full(frames.frame(frames.REPORT, self._links.report()), frames.LIMIT)
+
+
+def limit_unsent(transport: asyncio.Transport) -> None:
+    """Keep the buffers below `SendQueue` short.  This does not limit TCP's bytes in flight."""
+    transport.set_write_buffer_limits(WRITE_BUFFER_BYTES)
+    if (option := getattr(socket, "TCP_NOTSENT_LOWAT", None)) is not None:
+        sock = transport.get_extra_info("socket")
+        with contextlib.suppress(OSError):  # without it, a vote waits for one socket buffer
+            sock.setsockopt(socket.IPPROTO_TCP, option, SOCKET_UNSENT_BYTES)
 
 
 def no_delay(transport: asyncio.Transport) -> None:
