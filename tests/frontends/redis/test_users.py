@@ -466,3 +466,19 @@ def test_scripts_are_told_the_truth_about_what_their_user_may_do(
         admin.execute_command("ACL", "DELUSER", "clerk")
     assert told[0] == told[1]
     assert told[0][:3] == [1, None, None]
+
+
+@pytest.mark.parametrize("channels", ["&*", "resetchannels"])
+def test_a_user_with_all_keys_has_the_fast_path_but_not_for_scripts(
+    stage: Stage, client: Connect, channels: str
+) -> None:
+    rules = ["on", "nopass", "~*", channels, "+@all", "-@dangerous"]
+    client().execute_command("ACL", "SETUSER", "bob", *rules)
+    bob = client("bob", "any")
+    assert bob.eval("return redis.call('set', 'k', 1)", 0)
+    with pytest.raises(redis.ResponseError, match="can't run this command"):
+        bob.eval("return redis.call('flushall')", 0)
+    with pytest.raises(redis.ResponseError, match="unknown command"):
+        bob.eval("return redis.call('object|encoding', 'k', 'k')", 0)
+    assert bob.get("k") == b"1"
+    assert all({b"GET", b"SET"} <= {*each.plain} for each in stage.front.door.connections.values())

@@ -243,15 +243,19 @@ class AccessControl:
     def _plain(self, user: AclUser | None) -> PlainCommands:
         """Return the commands that `user` may send on the fast path, without further ACL checks.
 
-        The table is empty unless the user has access to all keys and all channels.
+        The table is empty unless the user has access to all keys.  No plain command has channels.
         """
         table = self._server.plain
-        if user is None or user.keys != (b"*",) or user.channels != (b"*",):
+        if user is None or user.keys != (b"*",):
             return {}
         if user.everything:
             return table
-        find = self._server.table.get
-        allowed = {name for name in table if (found := find(name)) and user.runs(found)}
+        allowed = {
+            name
+            for name in table
+            if (found := self._server.table.get(name)) and user.runs(found)
+            if found.group not in ("scripting", "coordination")  # their effect depends on the user
+        }
         return {name: bounds for name, bounds in table.items() if name in allowed}
 
     def forbids(
@@ -261,7 +265,7 @@ class AccessControl:
         user = connection.user
         if user is None:
             return None if "no_auth" in command.flags else NO_AUTH
-        why = check_permission(user, command, args)
+        why = check_request(user, command, args)
         if why is None:
             return None
         self.note(connection, why, user.name)
@@ -273,6 +277,13 @@ class AccessControl:
         names = why.object[:ACL_LOG_NAME_BYTES], user[:ACL_LOG_NAME_BYTES]
         what = why.reason, context, *names, time.monotonic(), connection.address
         self.refused.appendleft(AclLogEntry(*what, next(self._entry_ids), int(1000 * time.time())))
+
+
+def check_request(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
+    """Like `check_permission`, for a client's command: only operators may list lock sessions."""
+    if command.name == "COORDINATION.ASK" and args[1].upper() == b"SESSIONS":
+        return None if user.everything else AclDenial("command", b"coordination.ask|sessions")
+    return check_permission(user, command, args)
 
 
 def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:

@@ -250,6 +250,8 @@ class Databases:
         reporting that key as changed.
         """
         for listener in self.listeners:
+            if listener is self.changes or listener is self.notifier:
+                continue  # they would show the session's name to other users
             for name in sessions:
                 listener.on_touch((0, session_key(name)))
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from comitia.frontends.redis import database_rules
 from comitia.frontends.redis.actions import Action, BackendCommand
 from comitia.frontends.redis.client_state import ClientState
-from comitia.frontends.redis.permissions import AccessControl
+from comitia.frontends.redis.permissions import AccessControl, check_request
 from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import (
     CATEGORIES,
@@ -15,7 +15,6 @@ from comitia.machines.redis.acl import (
     AclUser,
     apply_rules,
     categories_of,
-    check_permission,
     hash_password,
     join_selectors,
 )
@@ -240,7 +239,7 @@ def dryrun(connection: ClientState, args: Args) -> Action:
         if "unknown" in command.text:
             return Failure(f"ERR Command '{text_of(args[3])}' not found")
         return command
-    why = check_permission(user, command, args[3:])
+    why = check_request(user, command, args[3:])
     if why is None:
         return OK
     text = text_of(why.object)

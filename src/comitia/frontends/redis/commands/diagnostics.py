@@ -16,6 +16,7 @@ from comitia.frontends.redis.shared_state import ServerState
 from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
+from comitia.machines.redis.commands.locks import without_session_names
 from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
 from comitia.machines.state_machine import Command
@@ -50,7 +51,7 @@ def slowlog_get(connection: ClientState, args: Args) -> Action:
         return wrong
     found = [*connection.server.stats.slow_log]
     return [
-        [each.id, int(each.at_s), each.took_us, list(each.args), *each.sender]
+        [each.id, int(each.at_s), each.took_us, without_session_names(each.args), *each.sender]
         for each in (found if count == -1 else found[:count])
     ]
 
@@ -208,7 +209,7 @@ def monitor_lines(server: ServerState, asked: Sequence[tuple[Command, object]]) 
         address = client_identity(sender)[0].decode() or "member"
         if address == "member" and command == PROBE_READ:
             continue  # the member sends this probe several times a second
-        words = " ".join(map(quoted, command))
+        words = " ".join(map(quoted, without_session_names(command)))
         shown.append(f"+{now} [{database.decode()} {address}] {words}\r\n".encode())
         if known.group == "scripting" and known.find is not None and server.db_events is not None:
             for number, call in server.db_events.calls.next_run():

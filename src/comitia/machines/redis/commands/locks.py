@@ -19,6 +19,19 @@ commands = CommandTable()
 Args = Sequence[bytes]
 
 
+def without_session_names(words: Args) -> list[bytes]:
+    """Return a command, or a transaction in the log's form, as other users may see it."""
+    shown = [*words]
+    for at, word in enumerate(words[:-2]):
+        name = word[:32].upper()
+        if name == b"COORDINATION.AWAIT":
+            shown[at + 1] = b"(redacted)"
+        elif name in (b"COORDINATION.DO", b"COORDINATION.ASK"):
+            has_session = words[at + 1].upper() not in (b"COUNT", b"AT", b"PLACES", b"SESSIONS")
+            shown[at + 2] = b"(redacted)" if has_session else shown[at + 2]
+    return shown
+
+
 @commands.command(
     "COORDINATION.DO", -2, "write noscript", since="7.0.0", group="coordination", level=1,
     summary="Opens, renews and ends sessions, and what they hold, for `comitia.connect`",

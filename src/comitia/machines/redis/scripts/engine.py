@@ -497,7 +497,8 @@ class LuaEngine:
     def _denies(self, caller: AclUser, args: Sequence[bytes]) -> Failure | None:
         """Return the error if the ACL forbids `caller` this command; otherwise None."""
         command = self._commands.find(args)
-        assert isinstance(command, Command), "looked at before"
+        if isinstance(command, Failure):  # a name such as `object|encoding`
+            return command
         why = check_permission(caller, command, args)
         return None if why is None else _DENIED[why.reason]
 
