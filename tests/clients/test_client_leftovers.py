@@ -40,4 +40,4 @@ def test_the_sql_client_forgets_the_failures_of_former_addresses(monkeypatch):
     for port in range(1, 10):
         monkeypatch.setattr("comitia.system.time.monotonic", lambda at=port: at * 0.6 * AVOID_S)
         discovery.avoid(Address("pod", port))
-    assert [address.port for address in discovery._failed_s] == [8, 9]
+    assert [address.port for address in discovery._choice._failed_s] == [8, 9]

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import comitia
+from comitia.clients.member_choice import MemberChoice
 from comitia.coordination.backends.cluster import ClusterBackend, ClusterSession
 from comitia.coordination.backends.interface import Claim, Holder
 from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer
@@ -217,7 +218,7 @@ def test_a_request_that_a_slow_member_makes_again_later_takes_no_lock(no_wait: b
         slow, quick = Slow(kept), Quick(kept)
         cluster, claim = ClusterBackend(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
-        cluster._preferred = 0
+        cluster._choice = MemberChoice()
         assert await cluster.acquire(claim, no_wait)
         await cluster.release(claim)
         slow.catch_up()
@@ -234,7 +235,7 @@ def test_a_lock_that_was_not_free_is_not_taken_later_by_a_slow_member() -> None:
         assert await other.acquire(first, no_wait=True)
         cluster, claim = ClusterBackend(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
-        cluster._preferred = 0
+        cluster._choice = MemberChoice()
         assert not await cluster.acquire(claim, no_wait=True)
         await cluster.release(claim)
         await other.release(first)

@@ -106,17 +106,23 @@ def _start_timer(timer: threading.Timer) -> None:
     asyncio.get_running_loop().call_later(timer.interval, expire)
 
 
+def is_blocking() -> bool:
+    """Return whether `run_blocking` runs the caller."""
+    return isinstance(getcurrent(), _Blocking)
+
+
+def replace(owner: object, name: str, simulated: Callable[..., Any]) -> None:
+    """Let the code that `run_blocking` runs call `simulated` instead of a function of `owner`."""
+    real = getattr(owner, name)
+
+    def either(*arguments: Any, **options: Any) -> Any:
+        return (simulated if is_blocking() else real)(*arguments, **options)
+
+    setattr(owner, name, either)
+
+
 @cache
 def _replace_blocking_calls() -> None:
-    def replace(owner: object, name: str, simulated: Callable[..., Any]) -> None:
-        real = getattr(owner, name)
-
-        def either(*arguments: Any, **options: Any) -> Any:
-            chosen = simulated if isinstance(getcurrent(), _Blocking) else real
-            return chosen(*arguments, **options)
-
-        setattr(owner, name, either)
-
     for module in (time, virtual):
         replace(module, "sleep", lambda seconds: block_on(asyncio.sleep(seconds)))
     replace(time, "monotonic", virtual.monotonic)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Iterable
 from typing import Final
 
+from comitia.clients.member_choice import MemberChoice
 from comitia.clients.sql.channel import Channel
 from comitia.clients.sql.url import SqlTarget
-from comitia.system import time
 from comitia.system.addresses import Address
 from comitia.wire.hrana import UNAVAILABLE, ClusterResult, Error, Hello, HranaError
 
@@ -28,7 +29,7 @@ class Discovery:
         self._learned: tuple[Address, ...] = ()
         self._leader: Address | None = None
         self._cluster = b""
-        self._failed_s: dict[Address | None, float] = {}
+        self._choice = MemberChoice[Address | None](AVOID_S)
 
     def connect(self, target: SqlTarget, hello: Hello) -> Channel:
         """Try each member once, and return a channel to the best one that answers.
@@ -53,7 +54,7 @@ class Discovery:
             return channel
         self._learn(channel.address, cluster)
         leader = self._leader
-        if target.options.stale or leader in (None, channel.address) or self._avoids(leader):
+        if target.options.stale or leader in (None, channel.address) or self._choice.avoids(leader):
             return channel
         try:
             better = self._open(target, leader, hello)
@@ -64,19 +65,13 @@ class Discovery:
 
     def avoid(self, address: Address | None) -> None:
         """Note that the member at `address` has failed a request."""
-        recent = {at: failed_s for at, failed_s in self._failed_s.items() if self._avoids(at)}
-        self._failed_s = recent | {address: time.monotonic()}
+        self._choice.avoid(address)
 
-    def _avoids(self, address: Address | None) -> bool:
-        failed_s = self._failed_s.get(address)
-        return failed_s is not None and time.monotonic() - failed_s < AVOID_S
-
-    def _candidates(self, target: SqlTarget) -> list[Address | None]:
+    def _candidates(self, target: SqlTarget) -> Iterable[Address | None]:
         if target.dial is not None:
             return [None]
         first = () if self._leader is None or target.options.stale else (self._leader,)
-        known = dict.fromkeys((*first, *self._given, *self._learned))
-        return sorted(known, key=lambda at: self._failed_s.get(at, -1) if self._avoids(at) else -1)
+        return self._choice.in_order((*first, *self._given, *self._learned))
 
     def _open(self, target: SqlTarget, address: Address | None, hello: Hello) -> Channel:
         """Return a channel to `address`.  Raises OSError, or HranaError if retrying is useless."""

@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
+from comitia.clients.member_choice import MemberChoice
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend, Place
 from comitia.coordination.backends.redis_client import (
     ErrorReply,
@@ -115,7 +116,7 @@ class ClusterBackend(LockBackend):
         timeout_s = max(0.25, min(ttl_s / 5, 3.0))
         self._members = make_clients(timeout_s)
         self._pollers = make_clients(timeout_s + LONG_POLL_S)
-        self._preferred = 0  # the member that answered last
+        self._choice = MemberChoice[int]()  # by index in both lists
         self._refused_s = 0.0  # when a member last said that the cluster cannot serve
         self._current: ClusterSession | None = None
         self._opening = SingleFlight(self._open)
@@ -140,8 +141,8 @@ class ClusterBackend(LockBackend):
         until_s = elapsed_s() + self._ttl_s
         problems: dict[str, Exception] = {}
         while True:
-            for _ in members:
-                member = members[self._preferred % len(members)]
+            for index in self._choice.in_order(range(len(members))):
+                member = members[index]
                 try:
                     reply = await member.call(command, *args)
                 except NoAnswer as error:
@@ -155,7 +156,7 @@ class ClusterBackend(LockBackend):
                     self.last_error = ""
                     return reply
                 on_retry()
-                self._preferred += 1
+                self._choice.avoid(index)
             details = "; ".join(f"{member}: {problem}" for member, problem in problems.items())
             self.last_error = f"no member of the cluster could be asked: {details}"
             if elapsed_s() + RETRY_S > until_s:

@@ -26,6 +26,7 @@ import msgspec
 from etcd3gw.client import Etcd3Client
 from etcd3gw.exceptions import Etcd3Exception
 
+from comitia.clients.member_choice import MemberChoice
 from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 from comitia.coordination.url_parser import Endpoint
@@ -60,7 +61,7 @@ class EtcdSession:
         self.ttl_s = ttl_s
         timeout_s = max(0.25, min(ttl_s / 5, 3.0))
         self._members = [(each, _client(each, timeout_s)) for each in servers]
-        self._preferred = 0  # the member that answered last
+        self._choice = MemberChoice[tuple[Endpoint, Etcd3Client]]()
         self._revision = 0
         self._unconfirmed: set[str] = set()
         """Entries whose `add` request got no reply, so that etcd may still create them."""
@@ -71,8 +72,7 @@ class EtcdSession:
         self, path: str, body: dict[str, Any], on_no_reply: Callable[[], object] = lambda: None
     ) -> Any:
         problems = []
-        for _ in self._members:
-            server, client = self._members[self._preferred % len(self._members)]
+        for server, client in self._choice.in_order(self._members):
             try:
                 return _post(server, client, path, body)
             except (Etcd3Exception, OSError, ValueError) as error:
@@ -83,7 +83,7 @@ class EtcdSession:
                     raise CoordinationError(f"etcd refuses it: {text}") from error
                 problems.append(f"{server}: {text}")
                 on_no_reply()
-            self._preferred += 1
+            self._choice.avoid((server, client))
         raise Unreachable(f"no member of etcd answers: {'; '.join(problems)}")
 
     def renew(self) -> None:

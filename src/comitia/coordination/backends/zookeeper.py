@@ -7,6 +7,7 @@ because it restarts after the parent was removed.
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -16,6 +17,7 @@ from urllib.parse import quote
 from kazoo.client import KazooClient
 from kazoo.exceptions import (
     AuthFailedError,
+    ConnectionDropped,
     KazooException,
     NoAuthError,
     NodeExistsError,
@@ -31,6 +33,7 @@ from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
 from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 from comitia.coordination.url_parser import Endpoint
+from comitia.system import time
 
 ROOT = "/comitia"
 TIMEOUT_FACTOR = 2.0
@@ -44,6 +47,7 @@ MAX_CACHED_PARENTS = 1000
 SEQUENCE_NUMBERS = 1 << 32
 """The sequence numbers of a parent's children wrap around after this many."""
 ENDED = "ZooKeeper has ended this session: it was not renewed in time"
+SILENT = "the server does not answer"
 
 _send = KazooClient._call  # private, so a version without it must fail at the import
 
@@ -90,25 +94,46 @@ class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
     """A kazoo handler with short timeouts, so that kazoo soon tries another server.
 
     A server that is starting may accept a connection and never answer, and a host that is off does
-    not refuse connections.  By default kazoo would wait until the session has expired.
+    not refuse connections.  By default kazoo would wait until the session has expired.  It also
+    notices a silent server only by its pings, and sends none while the program makes requests.
     """
 
     def __init__(self, timeout_s: float) -> None:
         super().__init__()
         self._min_timeout_s = self._timeout_s = timeout_s
+        self.silence_s = math.inf
+        """A server that sends nothing for this long after a request loses the connection."""
+        self._deadline_s = math.inf  # for the server's next message
+        self._address: tuple[str, int] | None = None
+        self._was_silent = False
 
-    def create_connection(self, *args: Any, timeout: float, **kwargs: Any) -> Any:
+    def create_connection(self, address: tuple[str, int], timeout: float, **kwargs: Any) -> Any:
         """Connect to one server, with `timeout` capped so that kazoo soon tries another server."""
-        return super().create_connection(*args, timeout=min(timeout, self._min_timeout_s), **kwargs)
+        skips = self._was_silent and address == self._address  # kazoo has shuffled its list again
+        self._address, self._was_silent, self._deadline_s = address, False, math.inf
+        if skips:
+            raise ConnectionDropped(SILENT)
+        timeout = min(timeout, self._min_timeout_s)
+        return super().create_connection(address, timeout=timeout, **kwargs)
 
     def select(self, reading: Any, writing: Any, failing: Any, timeout: float) -> Any:
-        """Wait for sockets like `select.select`, but with a shorter timeout for a lone read.
+        """Wait for sockets like `select.select`, but with shorter timeouts.
 
-        A lone read (one socket to read, none to write) means that kazoo is awaiting a server's
-        reply.
+        kazoo waits to write before each request.  It waits for one socket to read a reply, and for
+        two between messages.
         """
-        if len(reading) != 1 or writing:
+        if writing:
+            self._deadline_s = min(self._deadline_s, time.monotonic() + self.silence_s)
             return super().select(reading, writing, failing, timeout)
+        if len(reading) > 1:
+            left_s = max(0, self._deadline_s - time.monotonic())
+            found = super().select(reading, writing, failing, min(timeout, left_s))
+            is_overdue = left_s == 0 or (left_s <= timeout and not found[0])
+            if is_overdue and reading[0] not in found[0]:
+                self._was_silent = True
+                raise ConnectionDropped(SILENT)
+            return found
+        self._deadline_s = math.inf
         found = super().select(reading, writing, failing, min(timeout, self._timeout_s))
         # Each attempt gives a slow member more time than the last.
         self._timeout_s = self._min_timeout_s if found[0] else 2 * self._timeout_s
@@ -126,11 +151,12 @@ class ZooKeeperSession:
         logger.addFilter(log_filter)
         logger.parent = logging.getLogger()
         hosts = ",".join(map(str, servers))
+        handler = ShortTimeoutHandler(self._timeout_s)
         self._client: Any = KazooClient(
             hosts,
             timeout=ttl_s * TIMEOUT_FACTOR,
             logger=logger,
-            handler=ShortTimeoutHandler(self._timeout_s),
+            handler=handler,
             **_credentials(servers[0]),
         )
         self._nodes: dict[str, str] = {}
@@ -152,6 +178,7 @@ class ZooKeeperSession:
             raise Unreachable(f"ZooKeeper at {hosts} has closed the new connection")
         self._session = identity[0]
         self.ttl_s = log_filter.ms / 1000 / TIMEOUT_FACTOR
+        handler.silence_s = max(self._timeout_s, self.ttl_s / 2)  # as for a renewal
         if not log_filter.ms:
             self.end()
             raise Unreachable("kazoo does not tell for how long ZooKeeper keeps the session")
@@ -184,7 +211,9 @@ class ZooKeeperSession:
             raise Unreachable(f"ZooKeeper: no answer within {timeout_s:g} s") from error
         except KazooException as error:
             raise Unreachable(f"ZooKeeper: {str(error) or type(error).__name__}") from error
-        if self._client.client_id is None or self._client.client_id[0] != self._session:
+        if (identity := self._client.client_id) is None:  # the session may well last
+            raise Unreachable("ZooKeeper: the connection has ended")
+        if identity[0] != self._session:
             raise Lost(ENDED)
         return found
 
