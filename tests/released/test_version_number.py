@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from packaging.version import Version
-from releases import RELEASES, git
+from releases import NEWEST, RELEASES, ROOT, git
 
 from comitia import __version__
 
@@ -31,6 +33,18 @@ def test_a_final_number_belongs_only_to_the_code_of_the_commit_that_set_it() -> 
     if not Version(__version__).is_devrelease:
         last_change = git("log", "-1", "--format=%h", "-G^__version__", "--", VERSION_FILE)
         assert_unchanged_since(last_change.decode().strip())
+
+
+def test_the_table_has_every_final_number_of_the_changelog_but_the_present_one() -> None:
+    """Otherwise the tests of upgrades would start from an older release."""
+    finals = re.findall(r"^## ([\d.]+)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    missing = set(finals) - {__version__, *(each.version for each in RELEASES.values())}
+    assert finals and not missing, "add the release to RELEASES in tests/support/releases.py"
+
+
+def test_the_table_has_the_level_of_the_newest_release() -> None:
+    source = git("show", f"{NEWEST}:src/comitia/machines/cluster_state.py", needs=NEWEST).decode()
+    assert f"\nLEVEL = {RELEASES[NEWEST].feature_level}\n" in source
 
 
 @pytest.mark.parametrize("commit", RELEASES)

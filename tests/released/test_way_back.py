@@ -14,7 +14,7 @@ from couch_cluster import Client
 from couch_views import define, pairs
 from held_clusters import PATIENCE_S, Versions
 from kazoo.client import KazooClient
-from releases import BEFORE_THIS_LEVEL
+from releases import BEFORE_THIS_LEVEL, releases_since
 from test_upgrade_of_services import etcd
 from timeouts import wait
 
@@ -31,7 +31,7 @@ from comitia.system.ports import free_block
 pytestmark = [pytest.mark.usefixtures("patience"), pytest.mark.timeout(900)]
 
 SERVICES = ("etcd", "zookeeper", "sql", "couchdb")
-EACH_RELEASE = pytest.mark.parametrize("release", [BEFORE_THIS_LEVEL, "39321dc", "16cc166"])
+EACH_RELEASE = pytest.mark.parametrize("release", releases_since("16cc166"))
 
 
 class AllServices:
@@ -133,7 +133,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path):
                 (BEFORE_THIS_LEVEL, "multipaxos", "memory", "held"),
                 (BEFORE_THIS_LEVEL, "viewstamped", "disk", "previous"),
                 (BEFORE_THIS_LEVEL, "zab", "memory", "previous"),
-                ("39321dc", "raft", "memory", "previous"),
+                *((each, "raft", "memory", "previous") for each in releases_since("39321dc")[:-1]),
                 ("16cc166", "raft", "disk", "previous"),
                 ("16cc166", "raft", "memory", "held"),
                 ("16cc166", "multipaxos", "memory", "previous"),

@@ -31,13 +31,14 @@ def ask(peer, redis_server):
 
 def test_the_later_commands_are_declared_as_redis_declares_them(ask):
     for command in DATA:
-        if 5 in (command.level, command.changed) and command.name != "DELIFEQ":
+        is_in_redis = command.name != "DELIFEQ" and "." not in command.name
+        if max(command.level, command.changed) >= 5 and is_in_redis:
             (info,) = ask("COMMAND INFO", command.name)
             flags = {flag.decode() for flag in info[2]} - {"script_runner"}
             assert (info[1], flags, tuple(info[3:6])) == (
                 command.arity, {*command.flags}, command.keys,
             ), command.name  # fmt: skip
-            if command.level == 5:
+            if command.level >= 5:
                 assert {name.decode()[1:] for name in info[6]} == {*categories_of(command)}
                 (ours,), (theirs,) = specifications(command.name), info[8]
                 assert [flag.encode() for flag in ours[b"flags"]] == [*theirs[b"flags"]]

@@ -11,6 +11,7 @@ from replicated_logs import on_a_cluster_of_every_log
 
 from comitia.frontends.redis.commands.table import TABLE
 from comitia.ops.local_cluster import LocalCluster
+from comitia.torture.redis.random_commands import LATER_CALLS, templates
 
 pytestmark = [
     pytest.mark.peer("redis-server"),
@@ -368,6 +369,10 @@ def test_every_call_returns_the_same_on_a_cluster_of_every_log(
 
 
 def test_every_command_is_called() -> None:
-    theirs = {command.name for command in TABLE.known_at(4) if "." not in command.name}
+    theirs = {command.name for command in TABLE if "." not in command.name}
     # What redis-server 7.0 lacks, or has only as a sentinel: see test_leader_discovery.py.
-    assert theirs - {"SENTINEL", "WAITAOF"} == {name for name, _ in CALLS}
+    theirs -= {"SENTINEL", "WAITAOF"}
+    # test_redis_random_calls.py compares these with a current Redis.
+    later = {words[0] for text in LATER_CALLS.values() for words in templates(text)}
+    later -= {command.name for command in TABLE.known_at(4)}
+    assert theirs - later == {name for name, _ in CALLS}

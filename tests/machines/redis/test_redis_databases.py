@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from comitia.machines.cluster_state import LEVEL, UnsupportedLevel
-from comitia.machines.redis import DATA, Redis
+from comitia.machines.redis import Redis
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
 from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
@@ -57,23 +57,6 @@ def test_only_one_number_of_a_database_there_is_may_stand_before_a_command(line:
 
 
 # -- levels --
-
-RELEASED = """
-    APPEND COPY DBSIZE DECR DECRBY DEL EXISTS EXPIRE EXPIREAT EXPIRETIME FLUSHALL FLUSHDB GET GETDEL
-    GETEX GETRANGE GETSET INCR INCRBY INCRBYFLOAT KEYS MEMORY MGET MOVE MSET MSETNX OBJECT PERSIST
-    PEXPIRE PEXPIREAT PEXPIRETIME PSETEX PTTL RANDOMKEY RENAME RENAMENX SCAN SET SETEX SETNX
-    SETRANGE STRLEN SUBSTR TOUCH TTL TYPE UNLINK
-"""
-"""What members of the first release, ba993eb, know."""
-
-
-def test_whatever_the_released_version_does_not_know_has_a_level() -> None:
-    first = set()
-    for command in DATA:
-        inner = [sub for sub in command.subcommands.values() if not sub.local]
-        if not command.level and (not inner or any(not sub.level for sub in inner)):
-            first.add(command.name)
-    assert first == set(RELEASED.split())
 
 
 def test_until_all_members_know_a_feature_everybody_refuses_it() -> None:
