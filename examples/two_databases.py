@@ -25,7 +25,8 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
-from sqlalchemy import Connection, Engine, create_engine, text
+from sqlalchemy import Connection, Engine, TwoPhaseTransaction, create_engine, event, text
+from sqlalchemy.engine.interfaces import DBAPIConnection
 from sqlalchemy.exc import DBAPIError
 
 import comitia
@@ -92,12 +93,17 @@ def engine_for(url: str) -> Engine:
     branch while its client is connected.
     """
     if url.startswith("postgresql"):
-        idle = {"options": f"-c idle_in_transaction_session_timeout={TIMEOUT_S}s"}
+        setting = f"SET idle_in_transaction_session_timeout = '{TIMEOUT_S}s'"
     else:
-        idle = {"init_command": f"SET idle_transaction_timeout = {TIMEOUT_S}"}
-    return create_engine(
-        url, pool_pre_ping=True, connect_args=idle | {"connect_timeout": TIMEOUT_S}
-    )
+        setting = f"SET idle_transaction_timeout = {TIMEOUT_S}"
+    engine = create_engine(url, pool_pre_ping=True, connect_args={"connect_timeout": TIMEOUT_S})
+
+    @event.listens_for(engine, "connect")  # `connect_args` would replace the URL's own settings
+    def set_timeout(connection: DBAPIConnection, _: object) -> None:
+        connection.cursor().execute(setting)
+        connection.commit()
+
+    return engine
 
 
 @contextmanager
@@ -114,18 +120,11 @@ def atomically(decisions: Decisions, engines: Mapping[str, Engine]) -> Iterator[
         branches = [each.begin_twophase(f"{name}_{n}") for n, each in enumerate(connections)]
         try:
             yield connections
-            for branch in branches:
-                # PostgreSQL answers the PREPARE of a failed transaction with a silent rollback.
-                branch.connection.exec_driver_sql("SELECT 1")
-                branch.prepare()
-            if not decisions.commit(name, list(engines)):
+            prepare_all(branches)
+            committed = decisions.commit(name, list(engines))
+            finish_own(branches, committed)
+            if not committed:
                 raise Aborted(name)
-            for branch in branches:
-                try:
-                    branch.commit()
-                except DBAPIError as error:
-                    log.warning("%s is left to the resolvers: %s", branch.xid, error.orig)
-                    branch.connection.invalidate()
         except BaseException as error:
             error.add_note(f"the transaction is {name}")
             # `close` would roll back what may be committed.  After a deadlock in MariaDB it would
@@ -133,6 +132,31 @@ def atomically(decisions: Decisions, engines: Mapping[str, Engine]) -> Iterator[
             for connection in connections:
                 connection.invalidate()
             raise
+
+
+def prepare_all(branches: list[TwoPhaseTransaction]) -> None:
+    """Prepare all branches.  If a database refuses, roll the earlier ones back, and raise."""
+    for number, branch in enumerate(branches):
+        try:
+            # PostgreSQL answers the PREPARE of a failed transaction with a silent rollback.
+            branch.connection.exec_driver_sql("SELECT 1")
+            branch.prepare()
+        except Exception:
+            finish_own(branches[:number], committed=False)  # nobody will ask for the commit
+            raise
+
+
+def finish_own(branches: list[TwoPhaseTransaction], committed: bool) -> None:
+    """Try to commit or roll back the branches that this process has prepared."""
+    for branch in branches:
+        try:
+            if committed:
+                branch.commit()
+            else:
+                branch.rollback()
+        except DBAPIError as error:
+            log.warning("%s is left to the resolvers: %s", branch.xid, error.orig)
+            branch.connection.invalidate()
 
 
 def prepared_branches(engine: Engine) -> list[str]:

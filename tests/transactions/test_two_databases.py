@@ -273,3 +273,41 @@ def test_a_branch_may_write_nothing(banks, writer):
     with banks.example.atomically(banks.decisions, banks.engines) as connections:
         connections[writer].exec_driver_sql("UPDATE account SET balance = 1")
     assert banks.settled()[writer] == 1
+
+
+def test_a_refused_prepare_frees_the_other_branch_without_a_resolver(banks):
+    def book_a_seat_twice():
+        engines = dict(reversed(banks.engines.items()))
+        with banks.example.atomically(banks.decisions, engines) as (mariadb, postgresql):
+            mariadb.exec_driver_sql("UPDATE account SET balance = 1")
+            postgresql.exec_driver_sql("CREATE TABLE seat (n INT UNIQUE INITIALLY DEFERRED)")
+            postgresql.exec_driver_sql("INSERT INTO seat VALUES (1), (1)")
+
+    for _ in range(2):
+        with pytest.raises(banks.example.DBAPIError, match="duplicate key"):
+            book_a_seat_twice()
+        assert banks.balances() == UNCHANGED
+
+
+def test_a_refused_commit_frees_both_branches_without_a_resolver(banks):
+    prefix, now = banks.decisions.prefix_and_time()
+    late = SimpleNamespace(
+        prefix_and_time=lambda: (prefix, now - 60), commit=banks.decisions.commit
+    )
+    with pytest.raises(banks.example.Aborted):
+        banks.example.pay(late, banks.engines, 30)
+    assert banks.balances() == UNCHANGED
+
+
+@pytest.mark.parametrize(
+    ("name", "setting", "query"),
+    [
+        ("BANK_A", "options=-csearch_path%3Dtenant", "SHOW search_path"),
+        ("BANK_B", "init_command=SET+%40name%3D'tenant'", "SELECT @name"),
+    ],
+)
+def test_an_engine_keeps_the_settings_of_its_url(banks, name, setting, query):
+    engine = banks.example.engine_for(f"{banks.servers[name].url}?{setting}")
+    with engine.connect() as bank:
+        assert bank.exec_driver_sql(query).scalar() == "tenant"
+    engine.dispose()
