@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
@@ -110,3 +112,13 @@ def test_an_export_overwrites_nothing_unasked(saved: Path) -> None:
     assert "exists already" in refusal("export", saved)
     assert "way back to Redis" in refusal("export", saved.with_name("dump.rdb"))
     assert "is not a directory" in refusal("export", saved.with_name("missing") / "etcd.db")
+
+
+@pytest.mark.parametrize("options", [(), ("--replace",)])
+def test_a_snapshot_never_replaces_a_sqlite_file(tmp_path: Path, options: tuple[str, ...]) -> None:
+    with closing(sqlite3.connect(file := tmp_path / "app.db")) as db:
+        db.execute("CREATE TABLE invoice (id)")
+    content = file.read_bytes()
+    said = refusal("export", file, "--endpoint", free_ports(1)[0], *options)
+    assert "is a SQLite database" in said and "--url" in said and "--replace" not in said
+    assert file.read_bytes() == content

@@ -196,3 +196,11 @@ def test_users_are_named_as_left_out(node, move, tmp_path) -> None:
     assert snapshot_files.read(tmp_path / "etcd.db")[0].revision == 1
     told = move("import", tmp_path / "etcd.db", "--target", node("etcd").door("etcd", 1), code=1)
     assert list(told["reasons"]) == ["user alice"]
+
+
+def test_the_export_of_an_empty_etcd_warns_and_names_the_way_for_sql(node, move, tmp_path) -> None:
+    port, file = node("etcd").door("etcd", 1), tmp_path / "app.db"
+    warning = move("export", file, "--endpoint", port)["warnings"][str(file)]
+    assert "etcd, which has no keys" in warning and "--url" in warning
+    store_at(port).call("Put", key=b"k", value=b"v")
+    assert not move("export", file, "--endpoint", port, "--replace")["warnings"]

@@ -370,13 +370,14 @@ def test_the_page_copies_all_keys_out_and_in_again(
         other = there.connection_pool.connection_kwargs["port"]
         exec(example.replace("7001", str(port)).replace("6379", str(other)), {})
         assert there.lrange("list", 0, 1) == [b"a", b"b"]
-        assert there.ttl("lasting") > 10**9 and there.ttl("string") == -1
+        assert there.pexpiretime("lasting") == FAR_MS and there.ttl("string") == -1
         assert there.xpending("stream", "g")["pending"] == 1
         keys = client.dbsize()
         assert there.dbsize() == keys
-        client.flushall()
+        client.flushdb()
         exec(example.replace("7001", str(other)).replace("6379", str(port)), {})
         assert client.dbsize() == keys and client.llen("list") == 11
+        assert compared(port, FILES[0])[0] == 0
 
 
 # -- large values --

@@ -9,8 +9,11 @@ from comitia.clients.admin import credentials
 from comitia.ops.migrate.etcd import snapshot_files, transfer
 from comitia.ops.migrate.interface import ClusterEndpoints
 from comitia.ops.migrate.report import MigrationError, MigrationReport, OnProgress
+from comitia.ops.migrate.sqlite import is_sqlite_file
 from comitia.ops.migrate.zookeeper.source import operator_digests, require_kazoo
 from comitia.ops.migrate.zookeeper.urls import parse_url
+
+_SQL_ADVICE = "to export a SQL database, give its --url, or a file named *.sqlite"
 
 
 def export_tree(
@@ -50,6 +53,10 @@ def export_snapshot(
     """Write the cluster's etcd keys to `file`, as a snapshot of etcd.  Raises MigrationError."""
     if not file.absolute().parent.is_dir():
         raise MigrationError(f"{file.absolute().parent} is not a directory: make it first")
+    if is_sqlite_file(file):
+        raise MigrationError(
+            f"{file} is a SQLite database, and is not replaced by a snapshot of etcd: {_SQL_ADVICE}"
+        )
     if file.exists() and not (replace and file.is_file()):
         raise MigrationError(f"{file} exists already: choose another name, or add --replace")
     snapshot = transfer.download(transfer.connect(cluster), report, on_progress)
@@ -57,3 +64,5 @@ def export_snapshot(
         snapshot_files.write(file, snapshot)
     except OSError as error:
         raise MigrationError(f"{file}: not written: {error.strerror}") from error
+    if not snapshot.records:
+        report.warnings[str(file)] = f"it is a snapshot of etcd, which has no keys; {_SQL_ADVICE}"

@@ -54,6 +54,7 @@ def command(
     If DESTINATION is zookeeper://HOST:PORT[/PATH], that running ZooKeeper receives the tree.  A
     file named *.sqlite or *.sqlite3, or any file with --url, receives the SQL database.  Any other
     file receives the etcd keys with their revisions and leases, for `etcdctl snapshot restore`.
+    Such a snapshot never replaces a SQLite file.
 
     The exit code is 1 if something was not copied, or if a repeated export finds nodes that only
     the destination has.

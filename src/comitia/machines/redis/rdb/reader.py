@@ -37,6 +37,7 @@ class Opcode(IntEnum):
     """The RDB opcodes: type bytes that introduce something other than a key and its value."""
 
     OF_KEY = 243
+    """Redis: the metadata of a key.  Valkey: an unfinished import of hash slots."""
     SLOT = 244
     FUNCTIONS = 245
     OF_MODULE = 247
@@ -88,6 +89,10 @@ class UnsupportedRdb(CorruptRdb):
     """The file is intact, but from byte `at` on it uses a format that Comitia cannot read."""
 
 
+class MigratingSlots(UnsupportedRdb):
+    """A shard of Valkey has saved the file while it held only a part of some hash slots."""
+
+
 class RdbFile:
     """An RDB file; iterating over it yields its keys, function libraries and scripts."""
 
@@ -100,6 +105,8 @@ class RdbFile:
         self._writer = f"format {content[:HEAD].decode()}"
         self.at = HEAD
         """The offset read so far; after the iteration, the end of the RDB data."""
+        self.is_shard = False
+        """Whether the part read so far names hash slots, as only a server in cluster mode does."""
 
     def __iter__(self) -> Iterator[RdbEntry | RdbLibrary | RdbScript]:
         """Yield the file's keys, function libraries and scripts, and then verify its checksum.
@@ -135,12 +142,15 @@ class RdbFile:
                 case Opcode.FREQUENCY:
                     reader.take(1)
                 case Opcode.SLOT | Opcode.IDLE | Opcode.SIZES:
+                    self.is_shard |= mark == Opcode.SLOT
                     for _ in range(_NUMBERS[Opcode(mark)]):
                         reader.length()
                 case Opcode.FACT:
                     name, fact = reader.string(), reader.string()
                     if name == b"lua":
                         yield RdbScript(fact)
+                    elif name == b"slot-info":
+                        self.is_shard = True
                     elif name in (b"redis-ver", b"valkey-ver"):
                         self._writer = f"{name[:-4].title().decode()} {fact[:20].decode('latin-1')}"
                 case Opcode.FUNCTIONS:
@@ -148,6 +158,8 @@ class RdbFile:
                 case Opcode.OF_MODULE:
                     reader.length()
                     skip_module(reader)
+                case Opcode.OF_KEY if self._content[:HEAD].startswith(b"VALKEY"):
+                    raise MigratingSlots(self.at, "hash slots were migrating to this shard")
                 case Opcode.OF_KEY:
                     for _ in range(reader.length()):
                         reader.take(4)

@@ -18,7 +18,13 @@ from typing import Final
 
 from comitia.machines.redis.commands import DATA
 from comitia.machines.redis.rdb.encoding import ByteSource
-from comitia.machines.redis.rdb.reader import CorruptRdb, RdbFile, UnsupportedRdb, is_rdb
+from comitia.machines.redis.rdb.reader import (
+    CorruptRdb,
+    MigratingSlots,
+    RdbFile,
+    UnsupportedRdb,
+    is_rdb,
+)
 from comitia.ops.migrate.redis.aof_replay import AofReplay, Item
 from comitia.ops.migrate.redis.aof_rewrites import REWRITES
 from comitia.ops.migrate.report import MigrationError
@@ -51,6 +57,8 @@ class RedisFiles:
         """Where and why reading had to stop; empty if the files are intact."""
         self.failed: Counter[str] = Counter()
         """Counts, by reason, the commands of an append-only file that could not be replayed."""
+        self.is_shard = False
+        """Whether the files that were read say that they belong to a shard of a Redis Cluster."""
         self._replay: AofReplay | None = None
         self._open = ExitStack()
 
@@ -82,17 +90,21 @@ class RedisFiles:
                     yield item
             except CorruptRdb as damaged:
                 self._damaged(self.files[0], damaged)
+            self.is_shard = saved.is_shard
             return
         replay, before = AofReplay(time.time_ns() // 1_000_000), 0
         for file in self.files:
+            content = self._mapped(file)
+            base = RdbFile(content) if is_rdb(content) else None
             try:
-                for at in _replayed(self._mapped(file), replay):
+                for at in _replayed(content, base, replay):
                     self.read = before + at
                     yield None
             except CorruptRdb as damaged:
                 self._damaged(file, damaged)
                 self.damage += "\nlater commands were not executed, so any key may be outdated"
                 break
+            self.is_shard |= base is not None and base.is_shard
             before += file.stat().st_size
         self._replay, self.failed = replay, replay.failed
         yield from replay.items()
@@ -100,7 +112,12 @@ class RedisFiles:
     def _damaged(self, file: Path, damaged: CorruptRdb) -> None:
         if not damaged.at and file == self.files[0]:
             raise NotRedisFiles(f"{file} is not a file of Redis: {damaged}")
-        if isinstance(damaged, UnsupportedRdb):
+        if isinstance(damaged, MigratingSlots):
+            self.damage = (
+                f"{file} was saved while {damaged}: let the migration end, and save all shards "
+                "again"
+            )
+        elif isinstance(damaged, UnsupportedRdb):
             self.damage = (
                 f"{file} is intact, but cannot be read beyond byte {damaged.at:,}: {damaged}; "
                 "delete such keys at the source, and save the file again"
@@ -146,20 +163,20 @@ def _listed(manifest: Path) -> list[Path]:
     return found
 
 
-def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
+def _replayed(content: ByteSource, base: RdbFile | None, replay: AofReplay) -> Iterator[int]:
     """Replay `content`, one RDB or append-only file, into `replay`.  Raises CorruptRdb.
 
-    Yield the current byte offset regularly, so that the caller can show progress.
+    `base` reads the RDB data with which it begins, if any.  Yield the current byte offset
+    regularly, so that the caller can show progress.
     """
     at = 0
     commands = None
-    if is_rdb(content):
-        saved = RdbFile(content)
-        for number, item in enumerate(saved):
+    if base is not None:
+        for number, item in enumerate(base):
             replay.keep(item)
             if number % 1000 == 0:
-                yield saved.at
-        at = saved.at
+                yield base.at
+        at = base.at
     elif _is_inline(content):
         commands = _inline_commands(content)
     elif content[:1] not in (b"*", b"#", b""):

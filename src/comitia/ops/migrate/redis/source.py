@@ -51,11 +51,16 @@ class RedisSource(MigrationSource):
     def _opened(self, report: MigrationReport) -> Iterator[RedisFiles]:
         """Open the Redis files for a `with` block.
 
-        When the block ends, add to `report` any damage that was found, and the commands that could
-        not be replayed.
+        When the block ends, add to `report` any damage that was found, the commands that could not
+        be replayed, and a warning if the files are those of one shard.
         """
         with closing(RedisFiles(self._path)) as files:
             yield files
+        if files.is_shard:
+            report.warnings[str(self._path)] = (
+                "it holds one shard of a Redis Cluster, and the other shards have further keys: "
+                "see docs/services/migrating.md#redis-cluster"
+            )
         failed = {why: f"{count:,} times" for why, count in files.failed.most_common()}
         report.source_errors += listing("commands whose effect is lacking", failed)
         report.source_errors += files.damage.splitlines()
