@@ -22,8 +22,10 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-FOLDER = Path(__file__).parent / "src" / "comitia" / "extension"
-DOCS = Path(__file__).parent / "docs"
+ROOT = Path(__file__).parent
+FOLDER = ROOT / "src" / "comitia" / "extension"
+MANUAL = {"docs": (".md", ".png", ".svg", ".yml", ".json"), "examples": (".py",)}
+"""The manual's pages, and the files that they tell the reader to use: suffixes by folder."""
 NAME = f"native{sysconfig.get_config_var('EXT_SUFFIX')}"
 
 
@@ -74,12 +76,13 @@ class Extension(BuildHookInterface):
         build_data["force_include"][str(stamp)] = f"comitia/{stamp.name}"
 
     def _add_manual(self, build_data: dict[str, Any]) -> None:
-        pages = [path for path in DOCS.rglob("*") if path.suffix in (".md", ".png", ".svg")]
-        if not pages:
-            raise RuntimeError(f"a wheel contains the manual, but {DOCS} has no pages")
-        for path in pages:
-            name = path.relative_to(DOCS).as_posix()
-            build_data["force_include"][str(path)] = f"comitia/docs/{name}"
+        for folder, suffixes in MANUAL.items():
+            files = [path for path in (ROOT / folder).rglob("*") if path.suffix in suffixes]
+            if not files:
+                raise RuntimeError(f"a wheel contains the manual, but {ROOT / folder} has no files")
+            for path in files:
+                name = path.relative_to(ROOT).as_posix()
+                build_data["force_include"][str(path)] = f"comitia/{name}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         self._scratch.cleanup()

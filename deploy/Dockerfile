@@ -5,6 +5,7 @@ FROM python:3.12 AS build
 COPY pyproject.toml hatch_build.py README.md LICENSE /src/
 COPY src /src/src
 COPY docs /src/docs
+COPY examples /src/examples
 RUN COMITIA_EXTENSION=required pip wheel --no-deps -w /wheels /src
 
 FROM python:3.12-slim

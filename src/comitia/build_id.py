@@ -19,6 +19,8 @@ STAMP = "build_id.txt"
 """The file in which a wheel carries its digest, so that a start need not read all sources."""
 MANUAL = "docs"
 """The folder with the manual, which the package has in a wheel but not in a checkout."""
+EXAMPLES = "examples"
+"""The same for the manual's examples."""
 SOURCES = (
     *(".py", ".pyi", ".c", ".h", ".lua", ".tla", ".cfg"),
     *(".js", ".json", ".css", ".html", ".md", ".toml"),
@@ -30,7 +32,7 @@ def _sources(folder: str) -> Iterator[str]:
         for entry in entries:
             if entry.name.startswith((".", "__pycache__")):  # editors make hidden files
                 continue
-            if entry.name == MANUAL:
+            if entry.name in (MANUAL, EXAMPLES):
                 continue
             if entry.is_dir():
                 yield from _sources(entry.path)

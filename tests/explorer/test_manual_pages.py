@@ -33,3 +33,15 @@ def test_a_link_to_what_only_the_repository_has_keeps_its_words():
 def test_the_contents_describe_every_lab():
     words = (WEB_DIRECTORY / "course.en.json").read_text("utf-8")
     assert set(re.findall(r'"contents\.lab\.(\w+)"', words)) == set(lab.NAMES)
+
+
+@pytest.mark.parametrize(
+    ("page", "link"),
+    [
+        ("docs/run/monitoring.md", "monitoring/alerts.yml"),
+        ("docs/python/transactions.md", "../../examples/two_databases.py"),
+    ],
+)
+def test_the_files_that_a_page_tells_the_reader_to_use_come_with_it(page, link):
+    assert f'<a href="{link}">' in render(page).decode()
+    assert render(posixpath.normpath(f"{page}/../{link}"))

@@ -120,6 +120,7 @@ def test_the_site_is_small_and_names_its_licences(directory: Path) -> None:
     assert sum(len(gzip.compress(path.read_bytes(), 6)) for path in files) < 9_000_000
     licences = (directory / "runtime/licenses.txt").read_text()
     assert all(name in licences for name in ("Pyodide", "msgspec", "sortedcontainers", "Preact"))
+    assert "Permission is hereby granted" in licences.partition("===== preact")[2]
 
 
 def test_the_browser_computes_the_same_traces_as_native_python(loaded: Any) -> None:

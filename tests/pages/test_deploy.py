@@ -155,7 +155,7 @@ def test_the_image_has_all_that_is_installed_and_nothing_else() -> None:
         *settings["project"]["license-files"],
         *(each["path"] for each in page if "path" in each),
     }
-    assert {"pyproject.toml", "hatch_build.py", "src", "docs", *read} == {*names}
+    assert {"pyproject.toml", "hatch_build.py", "src", "docs", "examples", *read} == {*names}
 
 
 def test_kubernetes_restarts_no_member_that_is_loading_or_merely_busy() -> None:

@@ -1,7 +1,7 @@
 """Renders the manual and the labs' texts as web pages, for a reader who has only the wheel.
 
 A file is named by its path in the repository, so that the relative links between pages hold.  A
-wheel has the folder `docs` inside the package: see `hatch_build.py`.
+wheel has the folders `docs` and `examples` inside the package: see `hatch_build.py`.
 """
 
 from __future__ import annotations
@@ -24,17 +24,24 @@ FOLDER: Final = "manual"
 """The folder of the explorer's site that holds the pages."""
 USUAL_ADDRESS: Final = "http://127.0.0.1:8137/"
 """How a page links to the explorer; the rendered page links to the one that serves it."""
-MEDIA_TYPES: Final = {".md": "text/html", ".png": "image/png", ".svg": "image/svg+xml"}
+MEDIA_TYPES: Final = {
+    ".md": "text/html",
+    ".png": "image/png",
+    ".svg": "image/svg+xml",
+    **dict.fromkeys((".py", ".yml", ".json"), "text/plain"),
+}
 """For each suffix of a source, the type of the file that the site has for it."""
 TEMPLATE: Final = Path(__file__).parent / "web" / "manual.html"
 
 
 @cache
 def sources() -> dict[str, Path]:
-    """Return each page and each image, by its path in the repository."""
+    """Return each page, image, example and file for monitoring, by its path in the repository."""
     package = Path(comitia.__file__).parent
     root = package if (package / "docs").is_dir() else package.parents[1]
-    found = {path.relative_to(root).as_posix(): path for path in (root / "docs").rglob("*")}
+    files = [path for path in (root / "docs").rglob("*") if path.suffix != ".py"]
+    files += (root / "examples").rglob("*.py")
+    found = {path.relative_to(root).as_posix(): path for path in files}
     for path in package.glob("lab/*/README*.md"):
         found[f"src/comitia/{path.relative_to(package).as_posix()}"] = path
     return {name: path for name, path in sorted(found.items()) if path.suffix in MEDIA_TYPES}

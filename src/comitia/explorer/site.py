@@ -45,7 +45,7 @@ Pyodide: Mozilla Public License 2.0, https://mozilla.org/MPL/2.0/
   Unchanged from {PYODIDE.url}
   Source code: https://github.com/pyodide/pyodide
 CPython, as a part of Pyodide: PSF License, https://docs.python.org/3/license.html
-Preact: MIT License, https://github.com/preactjs/preact/blob/main/LICENSE
+Preact: MIT License, whose text follows
 htm: Apache License 2.0, whose text follows as Comitia's
 """
 
@@ -126,6 +126,8 @@ def _zipped(files: dict[str, bytes]) -> bytes:
 
 def _licenses(library: dict[str, bytes]) -> bytes:
     texts = {"msgspec": next(data for name, data in library.items() if name.endswith("/LICENSE"))}
+    bundle = (WEB_DIRECTORY / "preact.js").read_bytes()
+    texts["preact"] = bundle.partition(b"/*\n")[2].partition(b"*/")[0]
     for name in ("comitia", "sortedcontainers"):
         for file in metadata.files(name) or ():
             if file.name == "LICENSE":
