@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from random import Random
 
 import pytest
@@ -109,6 +110,32 @@ def test_a_dead_receiver_frees_the_line(simulated) -> None:
         assert cluster.world.clients.link_to(sink.machine).carried_bytes < 150 * KB
 
     simulated(scenario, nodes=0, seeds=1)
+
+
+@pytest.mark.parametrize(("lowat", "seconds"), [(MB, 0), (16 * KB, 0.15)])
+def test_the_kernel_takes_no_more_unsent_bytes_than_it_is_told(simulated, lowat, seconds) -> None:
+    async def scenario(cluster) -> None:
+        sink = Sink(cluster)
+        sink.machine.set_bandwidth(8)
+        await asyncio.sleep(0.001)
+        _, writer = await asyncio.open_connection(sink.machine.host, 1)
+        option = socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, lowat
+        writer.get_extra_info("socket").setsockopt(*option)
+        began_s = now()
+        writer.write(bytes(200 * KB))
+        await writer.drain()
+        assert now() - began_s == pytest.approx(seconds, abs=0.02)
+
+    simulated(scenario, nodes=0, seeds=1)
+
+
+def test_a_test_can_limit_the_lines_of_all_members(simulated) -> None:
+    async def scenario(cluster) -> None:
+        began_s = now()
+        await Client(cluster, cluster.leader()).write(1, 50 * KB)
+        assert 0.1 < now() - began_s < 0.2
+
+    simulated(scenario, bandwidth=8, seeds=1)
 
 
 @pytest.mark.parametrize("mbit", [0, -1, float("nan")])

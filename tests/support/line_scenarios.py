@@ -7,12 +7,9 @@ from collections.abc import Iterable
 from itertools import permutations
 from typing import Any
 
-import hiredis
-
 from comitia import protocols
-from comitia.bft import BftClient, CommandFailed
-from comitia.clients.redis import RedisConnection
 from comitia.cluster_sim.cluster import Hardware, SimulatedCluster
+from comitia.cluster_sim.line_client import LineClient
 from comitia.cluster_sim.plan import Plan
 from comitia.cluster_sim.run import RunResult, run
 from comitia.cluster_sim.scenario import Scenario
@@ -38,7 +35,7 @@ def run_scenario(
     if found.byzantine:
         options = {**found.server_options, "members_ask": False, **options}
         faulty = tuple((liars or {nodes: ()}).items())
-    hardware = Hardware(log_bytes=64 << 20, segment_bytes=4 << 20, socket_bytes=socket_bytes)
+    hardware = Hardware.of_production(socket_bytes)
     plan = Plan(seed, None, nodes, 10, hardware, settings | {"options": options}, (), 0)
     return run(found, plan._replace(faulty=faulty), scenario)
 
@@ -89,43 +86,12 @@ def logged(cluster: SimulatedCluster, text: str) -> list[str]:
     return [str(line) for line in cluster.world.log if text in line.text]
 
 
-class Client:
-    """A PBFT client with the key c`number` (1 to 5), or a Redis connection to member `number`."""
-
-    def __init__(self, cluster: Any, number: int, timeout_ms: int | None = None) -> None:
-        self._cluster, self._number, self._timeout_ms = cluster, number, timeout_ms
-        self.bft: BftClient | None = None
-        self._redis: RedisConnection | None = None
-
-    async def call(self, *words: str | bytes) -> str:
-        """Return "" after a success, or else the error."""
-        try:
-            await (self._call_bft if self._cluster.protocol.byzantine else self._call_redis)(words)
-        except (CommandFailed, hiredis.ReplyError, OSError) as error:
-            return str(error) or type(error).__name__
-        return ""
-
+class Client(LineClient):
     async def write(self, count: int, size: int) -> None:
         """Set key0, key1 and so on to `size` bytes, one after the other.  All must succeed."""
         for number in range(count):
             error = await self.call("SET", f"key{number}", bytes(size))
             assert not error, f"write {number}: {error}"
-
-    async def _call_bft(self, words: Iterable[str | bytes]) -> None:
-        if self.bft is None:
-            settings = self._cluster.client_settings(f"c{self._number}")
-            settings.timeout_ms = self._timeout_ms or settings.timeout_ms
-            self.bft = await BftClient(settings).__aenter__()
-        await self.bft.call(*words)
-
-    async def _call_redis(self, words: Iterable[str | bytes]) -> None:
-        address = self._cluster.address("redis", self._number)
-        redis, self._redis = self._redis, None  # an OSError makes it unusable
-        redis = redis or await RedisConnection.open(address, (self._timeout_ms or 600_000) / 1000)
-        (reply,) = await redis.execute([w if isinstance(w, bytes) else w.encode() for w in words])
-        self._redis = redis
-        if isinstance(reply, hiredis.ReplyError):
-            raise reply
 
 
 class Probe:

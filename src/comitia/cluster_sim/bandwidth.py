@@ -65,9 +65,11 @@ class Line:
 class Flow:
     """One direction of a connection that crosses a line with a limit."""
 
-    def __init__(self, link: Link, deliver: Callable[[bytes | Control], None]) -> None:
-        """`deliver` gets each segment that has crossed both lines."""
-        self._link, self._deliver = link, deliver
+    def __init__(
+        self, link: Link, on_sent: Callable[[int], None], deliver: Callable[[bytes | Control], None]
+    ) -> None:
+        """`on_sent` gets the size of what leaves the backlog, `deliver` what has crossed."""
+        self._link, self._on_sent, self._deliver = link, on_sent, deliver
         self._booted_s = link.source.booted_s
         self._backlog: deque[memoryview | Control] = deque()
         self._packets = self._bytes_in_flight = 0
@@ -96,8 +98,11 @@ class Flow:
             if not limits or not isinstance(first, memoryview):
                 if self._packets:
                     return
-                self._backlog.popleft()
-                self._deliver(bytes(first) if isinstance(first, memoryview) else first)
+                if isinstance(first, memoryview):
+                    self._deliver(self._take(len(first)))
+                else:
+                    self._backlog.popleft()
+                    self._deliver(first)
             elif self._packets < MIN_WINDOW_PACKETS or all(
                 self._bytes_in_flight < line.window_bytes for line in limits
             ):
@@ -121,6 +126,7 @@ class Flow:
                 backlog.popleft()
             parts.append(data[:size])
             size -= len(parts[-1])
+        self._on_sent(sum(map(len, parts)))
         return b"".join(parts)
 
     def _transmit(self, packet: bytes) -> None:

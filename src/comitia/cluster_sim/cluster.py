@@ -81,6 +81,12 @@ class Hardware:
     log_bytes: int = 1 << 20
     """A member takes a snapshot when its log has grown by this much."""
     log_memory_bytes: int = 1 << 30
+    bandwidth_mbit: float | None = None
+
+    @classmethod
+    def of_production(cls, socket_bytes: int) -> Hardware:
+        """Return hardware whose log has the limits of a real member."""
+        return cls(log_bytes=64 << 20, segment_bytes=4 << 20, socket_bytes=socket_bytes)
 
 
 @dataclass
@@ -272,10 +278,16 @@ class SimulatedCluster:
         machine.thresholds = bindings(self._unequal, id)
         machine.turn_s, machine.command_s = TURN_S, hardware.command_s
         machine.socket_bytes = hardware.socket_bytes
+        machine.set_bandwidth(hardware.bandwidth_mbit)
         machine.expects = partial(self._expects, id)
         machine.boot()
         self.members[id] = Member(machine)
         return id
+
+    async def start_all(self) -> None:
+        """Start the members that do not run."""
+        for id in self.ids:
+            self.start(id)
 
     def start(self, id: int) -> None:
         """Start member `id` on the data that it has, unless it runs."""

@@ -40,6 +40,8 @@ class Counterexample:
         if plan.rounds:
             where = ", at the members' loopbacks" * plan.on_loopback
             yield f"rounds:  {', '.join(each.kind for each in plan.rounds)}{where}"
+        if plan.lines is not None:
+            yield f"lines:   {plan.lines}"
         if any(plan.site):
             yield f"site:    {plan.site}"
         if plan.faulty or not plan.rounds:

@@ -68,7 +68,10 @@ FAULTS = {
     "distance": FaultKind((0, 0)),
     "deploy": FaultKind((0, 0.5)),
     "hotfix": FaultKind((0, 0.5)),
+    "thin-lines": FaultKind((3, 8)),
 }
+THIN_LINES = "thin-lines"
+"""A seed draws this at most once, besides its other faults."""
 TROUBLES = ("read-errors", "late-volume", "no-memory", "no-space", "disk-hang")
 """These strike several members at once.  A seed draws at most one, besides its other faults."""
 ZONE_FAULTS = ("zone-loss", "quorums", "priorities")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import isinf
 from typing import Any, NoReturn
 
@@ -47,6 +47,7 @@ class SimulateCluster:
         app_faults: str = "none",
         seconds: int = 12,
         service: str | None = None,
+        bandwidth: float | None = None,
         **settings: Any,
     ) -> dict[str, int]:
         """Await `scenario(cluster)` on a healthy `SimulatedCluster`, once for each seed.
@@ -56,7 +57,8 @@ class SimulateCluster:
         with a shrunk counterexample if the scenario raises or an invariant is broken.
 
         `app_faults` strike the programs that the scenario starts with `cluster.start_application`.
-        With `nodes=0`, these run without a cluster.
+        With `nodes=0`, these run without a cluster.  `bandwidth` limits each member's line, in
+        Mbit/s.
 
         Prints and returns how many faults of each kind have struck.  The test fails if it asks for
         `faults` or `app_faults`, and none of them strikes in any seed.
@@ -65,6 +67,8 @@ class SimulateCluster:
             raise ValueError("nothing to simulate: give a scenario or a service, and some seeds")
         if service is not None and service not in WORKLOADS:
             raise ValueError(f"no service {service!r}; there are: {', '.join(WORKLOADS)}")
+        if bandwidth is not None and not bandwidth > 0:
+            raise ValueError(f"a bandwidth must be above 0 Mbit/s, and not {bandwidth}")
         found = protocols.load(protocol) if isinstance(protocol, str) else protocol
         common = ClusterSettings(parse_faults(faults), nodes, service=service, seconds=seconds)
         app_kinds = parse_faults(app_faults, APPLICATION_FAULTS, Tool.APPLICATIONS, USUAL_FAULTS)
@@ -77,6 +81,7 @@ class SimulateCluster:
             plan = draw_plan(seed, common)
             plan = plan._replace(service=service, mix=HISTORIES, settings=settings)
             plan = plan._replace(thresholds=(), drawn_settings=())
+            plan = plan._replace(hardware=replace(plan.hardware, bandwidth_mbit=bandwidth))
             if nodes == 0:
                 plan = plan._replace(nodes=0)
             without_faults: Violation | None = None

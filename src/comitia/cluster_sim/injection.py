@@ -11,6 +11,7 @@ from typing import NamedTuple
 from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.aiming import LOG_SYNC, TEARING, strike_at_event
+from comitia.cluster_sim.bandwidth import BYTES_A_MBIT
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.disk import Fullness
 from comitia.cluster_sim.triggers import Trigger
@@ -28,6 +29,8 @@ REPEATED = 0.3
 """The probability that a member crashes again while it recovers."""
 COMPACTION_S = 0.3
 """About how long members take for a snapshot."""
+THIN_MBIT, THIN_QUEUES_S = (0.1, 0.3, 1, 10), (0.02, 0.3, 2.0)
+"""The workloads send little, so only such rates let queues grow."""
 BETWEEN_MEMBERS = (
     "partition", "isolation", "delay", "reset", "failovers", "transfer", "lasting-cut", "distance",
 )  # fmt: skip
@@ -239,6 +242,18 @@ class Injection:
         for id in self._others:
             self._machine.disconnect(self._cluster.machine(id))
             self._cluster.machine(id).disconnect(self._machine)
+
+    async def thin_lines(self) -> None:
+        cluster, rng, ids = self._cluster, self._rng, self._one_or_all()
+        machines = [*map(cluster.machine, ids)]
+        if with_clients := rng.random() < 0.5:
+            machines += [cluster.world.clients, *(each.machine for each in cluster.applications)]
+        lines = [line for each in machines for line in (each.line_up, each.line_down)]
+        with self._changed(lines, "queue_s", rng.choice(THIN_QUEUES_S)):
+            for mbit in (rates := rng.choices(THIN_MBIT, k=rng.randint(1, 3))):
+                self._note(ids, f"{'and the clients ' * with_clients}at {mbit} Mbit/s")
+                with self._changed(lines, "bytes_a_s", mbit * BYTES_A_MBIT):
+                    await asyncio.sleep(self._fault.lasts_s / len(rates))
 
     async def delay(self) -> None:
         self._note([self._victim], f"by a factor of {(factor := self._rng.choice((30, 300)))}")

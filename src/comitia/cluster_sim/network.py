@@ -137,6 +137,11 @@ class ConnectedSocket(SocketStandIn):
         super().__init__(endpoint._address, endpoint.peer._address)
         self._endpoint = endpoint
 
+    def setsockopt(self, level: int, name: int, value: object) -> None:
+        """Obey TCP_NOTSENT_LOWAT, and ignore other options."""
+        if (level, name) == (socket.IPPROTO_TCP, getattr(socket, "TCP_NOTSENT_LOWAT", None)):
+            self._endpoint._max_waiting = cast(int, value)
+
     def fileno(self) -> int:
         """Return a descriptor that is readable if the connection is now: httpx polls idle ones."""
         return -1 if self._endpoint.is_closing() else _pipe(bool(self._endpoint._inbox))
@@ -240,6 +245,8 @@ class Endpoint(asyncio.Transport):
         self._arrival_s = 0.0  # of the last segment, which later ones must not overtake
         self._flow: Flow | None = None  # from the first segment on that meets a limited line
         self._unread = 0  # the bytes that were written here and that the peer has not read
+        self._waiting = 0  # those of them that have not entered the line
+        self._max_waiting: int | None = None  # how many of those the kernel takes
         self._high_water = HIGH_WATER_BYTES
         self._reading, self._closed, self._choked = True, False, False
         process.endpoints[self] = None
@@ -283,6 +290,7 @@ class Endpoint(asyncio.Transport):
             return
         self._outbox.append(bytes(data))
         self._unread += len(self._outbox[-1])
+        self._waiting += len(self._outbox[-1])
         self.process.written[self] = None
         if not self._choked and self.get_write_buffer_size() > self._high_water:
             assert self._protocol is not None
@@ -312,13 +320,21 @@ class Endpoint(asyncio.Transport):
             return
         now_s = max(self.process.now, world.now)
         if self._flow is None and self._link.limits:
-            self._flow = Flow(self._link, lambda crossed: self._propagate(world.now, crossed))
+            self._flow = Flow(
+                self._link, self._on_sent, lambda crossed: self._propagate(world.now, crossed)
+            )
         if self._flow is None:
+            self._waiting = 0
             self._propagate(now_s, segment)
             return
         if segment is Control.RESET:  # the kernel still sends what it has taken
             world.schedule(now_s, self._flow.truncate, machine.socket_bytes)
         world.schedule(now_s, self._flow.send, segment)
+
+    def _on_sent(self, size: int) -> None:
+        self._waiting -= size
+        if self._choked and self.get_write_buffer_size() <= self._high_water // 4:
+            self.process.call_soon(self._drained)
 
     def _propagate(self, now_s: float, segment: bytes | Control) -> None:
         if isinstance(segment, bytes):
@@ -327,7 +343,10 @@ class Endpoint(asyncio.Transport):
 
     def get_write_buffer_size(self) -> int:
         """Return the unread bytes that do not fit into the buffers of the two kernels."""
-        return max(0, self._unread - self.process.machine.socket_bytes)
+        size = max(0, self._unread - self.process.machine.socket_bytes)
+        if self._max_waiting is not None and self._link.limits:
+            return max(size, self._waiting - self._max_waiting)
+        return size
 
     def get_write_buffer_limits(self) -> tuple[int, int]:
         return self._high_water // 4, self._high_water

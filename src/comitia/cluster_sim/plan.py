@@ -7,6 +7,7 @@ is plain data, so that a failing one can be shrunk.
 from __future__ import annotations
 
 import shlex
+from bisect import insort
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from random import Random
@@ -15,8 +16,9 @@ from typing import Any, NamedTuple
 from comitia.bft.attacks import FALSE_APPROVALS
 from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.cluster import Hardware
-from comitia.cluster_sim.faults import DEPLOYS, FAULTS, TROUBLES, ZONE_FAULTS
+from comitia.cluster_sim.faults import DEPLOYS, FAULTS, THIN_LINES, TROUBLES, ZONE_FAULTS
 from comitia.cluster_sim.injection import Fault
+from comitia.cluster_sim.line_plan import MBIT, LinePlan, draw_line_faults, draw_lines, line_faults
 from comitia.cluster_sim.member_settings import OPTION, draw_settings
 from comitia.cluster_sim.operators.drawing import (
     SAVINGS,
@@ -30,6 +32,7 @@ from comitia.cluster_sim.shared_troubles import VOLUMES
 from comitia.cluster_sim.thresholds import Threshold, draw_thresholds
 from comitia.cluster_sim.zone_faults import PRIORITIES
 from comitia.options import as_text
+from comitia.protocols.pbft import PROTOCOL as PBFT
 from comitia.sim.faults.catalogue import Tool, select_faults
 from comitia.sim.faults.kinds import LASTING
 from comitia.sim.run import Settings
@@ -61,6 +64,10 @@ OPERATED_SHARE = 0.1
 """The same for the seeds with operators, unless the user has chosen a service, a size or a time."""
 LASTING_SHARE = 0.05
 """The same for the seeds with a lasting cut or with distance."""
+THIN_SHARE = 0.0
+"""The same for the seeds with the fault `thin-lines`."""
+MEASURED_SHARE = 0.0
+"""The share of the seeds that run `line_script.py`, unless the user has chosen anything."""
 DEPLOYED_SHARE = 0.6
 """The same for the embedded objects that get each of the `DEPLOYS`."""
 LAYOUTS = ("abc", "aabb", "aabc", "aabbc", "aabbc", "aaabc")
@@ -80,11 +87,20 @@ class ClusterSettings(Settings):
     """Whether the protocol is PBFT, whose plans have liars."""
     operators: bool = False
     """Whether every seed has operators, and not only `OPERATED_SHARE` of them."""
+    bandwidth: tuple[float, float] | None = None
+    """With this range of Mbit/s, every seed runs `line_script.py`."""
 
     @property
     def timeout_s(self) -> float:
         """The real time after which a campaign gives up on a seed, even on a busy machine."""
         return 30.0 * max(self.seconds, DEFAULT_SECONDS)
+
+    @property
+    def applicable_faults(self) -> list[str]:
+        """Those of the `faults` that the protocol's seeds can draw."""
+        if self.bandwidth is not None:
+            return [kind for kind in self.faults if kind in line_faults(self.byzantine)]
+        return [kind for kind in self.faults if kind in drawing.FAULTS or not self.byzantine]
 
     def as_dict(self) -> dict[str, Any]:
         return super().as_dict() | {
@@ -93,12 +109,15 @@ class ClusterSettings(Settings):
             "door": self.service,  # the key in stored campaigns
             "seconds": self.seconds,
             **({"operators": True} if self.operators else {}),
+            **({"bandwidth": list(self.bandwidth)} if self.bandwidth else {}),
         }
 
     def command(self, protocol: str, which: str) -> str:
         words = [f"comitia sim {self.target or protocol} --cluster {which}"]
         if self.operators:
             words.append("--operators")
+        if self.bandwidth is not None:
+            words.append("--bandwidth " + "-".join(f"{r:g}" for r in sorted({*self.bandwidth})))
         if self.service is not None:
             words.append(f"--service {self.service}")
         if self.faults != tuple(FAULTS):
@@ -148,6 +167,8 @@ class Plan(NamedTuple):
     site: Site = Site()
     rehearses: bool = False
     """Whether the run only records the events of a scenario, as long as faults may begin."""
+    lines: LinePlan | None = None
+    """With these, `line_script.py` takes the place of a workload."""
 
 
 def parse_faults(
@@ -166,6 +187,45 @@ def parse_faults(
 
 def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     """Return the plan of `seed`."""
+    usual = ClusterSettings(byzantine=settings.byzantine, twice=settings.twice)
+    is_usual = settings == replace(usual, target=settings.target)
+    if settings.bandwidth or (is_usual and Random(f"{seed} measured").random() < MEASURED_SHARE):
+        return _draw_line_plan(seed, replace(settings, bandwidth=settings.bandwidth or MBIT))
+    plan, rng = _draw_unlimited_plan(seed, settings), Random(f"{seed} thin lines")
+    share = THIN_SHARE if settings.faults == tuple(FAULTS) else 1
+    if THIN_LINES not in settings.faults or plan.service is None or rng.random() >= share:
+        return plan
+    faults = [*plan.faults]
+    insort(faults, _draw_fault(rng, THIN_LINES, int(plan.seconds)))
+    return plan._replace(faults=tuple(faults))
+
+
+def _draw_line_plan(seed: int, settings: ClusterSettings) -> Plan:
+    """Thresholds, settings and options keep the values of production, and nobody lies."""
+    assert settings.bandwidth is not None
+    rng, options = Random(f"{seed} line plan"), dict(settings.options)
+    if settings.byzantine:
+        nodes = settings.nodes or drawing.draw_size(seed)
+        authenticator = rng.choice(drawing.OPTIONS["authenticator"])
+        drawn = {"members_ask": False, "authenticator": authenticator}
+        options = {**PBFT.server_options, **drawn, **options}
+    else:
+        nodes = settings.nodes or rng.choice((3, 3, 3, 5))
+    return Plan(
+        seed=seed,
+        service=None,
+        nodes=nodes,
+        seconds=settings.seconds,
+        hardware=Hardware.of_production(socket_bytes=rng.choice((64 << 10, 4 << 20))),
+        settings={"options": options},
+        faults=draw_line_faults(seed, settings.applicable_faults),
+        pause_ms=0,
+        faulty=((nodes, ()),) if settings.byzantine else (),
+        lines=draw_lines(seed, nodes, settings.bandwidth),
+    )
+
+
+def _draw_unlimited_plan(seed: int, settings: ClusterSettings) -> Plan:
     if settings.byzantine and settings.operators:
         return _draw_owners_plan(seed, settings)
     if settings.byzantine:
@@ -175,7 +235,8 @@ def draw_plan(seed: int, settings: ClusterSettings) -> Plan:
     is_ordinary = has_all and not chosen
     if settings.operators or (is_ordinary and Random(f"{seed} operated").random() < OPERATED_SHARE):
         return _draw_operated_plan(seed, settings)
-    others = tuple(f for f in settings.faults if f not in (*TROUBLES, *LASTING, *DEPLOYS))
+    drawn_apart = *TROUBLES, *LASTING, *DEPLOYS, THIN_LINES
+    others = tuple(kind for kind in settings.faults if kind not in drawn_apart)
     plan = _draw_zoned_plan(seed, replace(settings, faults=others), ZONED_SHARE if has_all else 1)
     plan = _with_lasting_links(plan, settings, LASTING_SHARE if has_all else 1)
     troubles = [kind for kind in settings.faults if kind in TROUBLES]
@@ -321,7 +382,7 @@ def _draw_byzantine_plan(seed: int, settings: ClusterSettings) -> Plan:
         faults=tuple(name for name in settings.faults if name in drawing.FAULTS),
         service=settings.service or Random(f"{seed} service").choice(BYZANTINE_WORKLOADS),
     )
-    plan = draw_plan(seed, ordinary)
+    plan = _draw_unlimited_plan(seed, ordinary)
     faults, rng = list(plan.faults), Random(f"{seed} disk")
     if "lost-disk" in settings.faults and rng.random() < drawing.LOST_DISK_SHARE:
         at_s = round(rng.uniform(0, settings.seconds), 3)

@@ -32,6 +32,7 @@ from comitia.cluster_sim.durability_checks import check_databases, check_renames
 from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.hooks import check_hooks_were_called
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
+from comitia.cluster_sim.line_script import LineScript
 from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.network_guard import guard_scenario
 from comitia.cluster_sim.operators.cluster import OperatedCluster
@@ -271,7 +272,11 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
         world.has_scenario, clients.task_class = True, NumberedTask
         own = ScenarioRun(scenario, cluster, plan)
     script = Script(cluster) if isinstance(cluster, OperatedCluster) else None
-    main = script.run(plan.rounds) if script else _main(plan, cluster, workload, own)
+    on_lines = None if plan.lines is None else LineScript(plan, plan.lines, cluster)
+    if on_lines is not None:
+        main = on_lines.run()
+    else:
+        main = script.run(plan.rounds) if script else _main(plan, cluster, workload, own)
     world.run(main, plan.seconds + LIMIT_S)
     if own and not plan.rehearses and (error := clients.unnoticed_error()) is not None:
         world.fail("scenario", f"a task was never awaited: {describe(error)}")
@@ -285,6 +290,8 @@ def _run(protocol: Protocol, plan: Plan, scenario: Scenario | None, directory: s
         result.clients = tuple((each.number, type(each).__name__) for each in workload.clients)
     elif script is not None:
         result.answered = len(script.writer.acknowledged)
+    elif on_lines is not None:
+        result.answered = on_lines.answered
     result.violation, result.virtual_s = world.violation, world.now - START_S
     result.log, result.marks = tuple(world.log), dict(world.marks)
     result.struck = own.struck if own and workload is None else dict(world.struck)
@@ -353,8 +360,7 @@ async def _main(
 ) -> None:
     if isinstance(cluster, ByzantineCluster) and scenario is not None:
         cluster.checks_members = False
-        await cluster.start_all()
-        await cluster.wait_until_healthy()
+        await _start_all(cluster)
         scenario.prepare()
         await scenario.run()
         return
@@ -410,8 +416,7 @@ async def _main(
 
 
 async def _start_all(cluster: SimulatedCluster) -> None:
-    for id in cluster.ids:
-        cluster.start(id)
+    await cluster.start_all()
     if cluster.ids:
         await cluster.wait_until_healthy()
 

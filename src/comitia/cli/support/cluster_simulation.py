@@ -10,6 +10,7 @@ from click.core import ParameterSource
 from comitia.bft.attacks import attacks_named
 from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.counterexample import shrink
+from comitia.cluster_sim.line_plan import line_faults, parse_bandwidth
 from comitia.cluster_sim.marks import declared_marks, missed_marks
 from comitia.cluster_sim.plan import DEFAULT_SECONDS, ClusterSettings, draw_plan, parse_faults
 from comitia.cluster_sim.run import RunResult, check_supported, run_checked
@@ -34,6 +35,7 @@ def settings_for(
     liars: int | None = None,
     attacks: str = "",
     operators: bool = False,
+    bandwidth: str | None = None,
 ) -> ClusterSettings:
     """Return the settings for `protocol`, which the user has called `name`.  Raises UsageError."""
     context = click.get_current_context()
@@ -46,8 +48,18 @@ def settings_for(
         names = [name for word in attacks.split(",") if word for name in attacks_named(word)]
         if operators and (service or seconds):
             raise ValueError("--operators goes with neither --service nor --seconds")
+        mbit = None if bandwidth is None else parse_bandwidth(bandwidth)
+        if mbit and (operators or service or seconds or liars or attacks):
+            raise ValueError(
+                "--bandwidth has a load of its own, and goes with none of --service, --seconds, "
+                "--operators, --liars and --attacks; for those, use --faults thin-lines"
+            )
+        if mbit:
+            _check_faults(faults, line_faults(protocol.byzantine is not None), "--bandwidth")
+        elif protocol.byzantine is not None:
+            _check_faults(faults, drawing.FAULTS, protocol.name)
         if protocol.byzantine is not None:
-            _check_byzantine(protocol, faults, nodes, liars)
+            _check_byzantine(protocol, nodes, liars)
         elif liars or attacks:
             raise ValueError(f"{protocol.name} tolerates no Byzantine nodes")
     except ValueError as error:
@@ -64,15 +76,19 @@ def settings_for(
         liars=liars,
         attacks=tuple(names),
         operators=operators,
+        bandwidth=mbit,
     )
 
 
-def _check_byzantine(protocol: Protocol, faults: str, nodes: int | None, liars: int | None) -> None:
-    """Raise ValueError for what a cluster with Byzantine replicas cannot run."""
+def _check_faults(faults: str, possible: tuple[str, ...], subject: str) -> None:
     for name in select_faults(faults, Tool.CLUSTER, {"all": (), "none": ()}):
-        if name not in drawing.FAULTS:
-            choices = ", ".join(drawing.FAULTS)
-            raise ValueError(f"{name} does not apply to {protocol.name}; choose from: {choices}")
+        if name not in possible:
+            choices = ", ".join(possible)
+            raise ValueError(f"{name} does not apply to {subject}; choose from: {choices}")
+
+
+def _check_byzantine(protocol: Protocol, nodes: int | None, liars: int | None) -> None:
+    """Raise ValueError for what a cluster with Byzantine replicas cannot run."""
     least = min_cluster_size(protocol)
     size = nodes or least
     if size < least:
@@ -112,7 +128,7 @@ def print_marks(
 
 def print_missing_faults(settings: ClusterSettings, tally: Tally) -> bool:
     """Print the kinds of faults that have struck in no seed; return False if none has struck."""
-    asked = [name for name in settings.faults if name in drawing.FAULTS or not settings.byzantine]
+    asked = settings.applicable_faults
     if complaint := no_fault_struck(settings, tally):
         click.echo(f"✘ {complaint}")
     elif not tally.failed and (missing := [name for name in asked if name not in tally.struck]):

@@ -60,8 +60,7 @@ class ByzantineCluster(SimulatedCluster):
             self._make_keys()
 
         await self.workstation.run(make_keys())
-        for id in self.ids:
-            self.start(id)
+        await super().start_all()
         for client in self._gateways:
             self.start_application(self._run_gateway, client, name=client)
 

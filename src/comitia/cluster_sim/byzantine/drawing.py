@@ -14,7 +14,7 @@ from comitia.torture.byzantine.liars import draw_attacks
 FAULTS = (
     "crash", "power-loss", "blackout", "restart", "pause", "partition", "isolation", "failovers",
     "rush", "delay", "reset", "lost-replies", "slow-disk", "full-disk", "lost-disk", "wrong-clock",
-    "inspection", "backup",
+    "inspection", "backup", "thin-lines",
 )  # fmt: skip
 """The faults of the cluster simulator that apply to PBFT."""
 SIZES = {4: 38, 5: 1, 7: 1}

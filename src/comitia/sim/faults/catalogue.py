@@ -50,6 +50,7 @@ CATALOGUE: Final = {
     "flap": {Tool.SIMULATOR},
     "lasting-cut": {Tool.SIMULATOR, Tool.CLUSTER},
     "distance": {Tool.SIMULATOR, Tool.CLUSTER},
+    "thin-lines": {Tool.CLUSTER},
     "isolation": {Tool.CLUSTER, Tool.SERVERS, Tool.APPLICATIONS},
     "lag": {Tool.CLUSTER},
     "failovers": {Tool.CLUSTER},

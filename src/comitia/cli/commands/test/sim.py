@@ -88,6 +88,12 @@ def _checked_size(protocol: Protocol, options: dict[str, Any], nodes: int | None
     help="With --cluster: the virtual time during which faults begin.  [default: 8]",
 )
 @click.option(
+    "--bandwidth",
+    metavar="MBIT",
+    help="With --cluster: every seed checks progress and traffic under large values, on lines of "
+    "which the slowest has this many Mbit/s, such as 10 or 2-50.",
+)
+@click.option(
     "--operators",
     is_flag=True,
     help="With --cluster: in every seed, operators change the members and recover from losses.  "
@@ -209,6 +215,7 @@ def command(
     liars: int | None,
     attacks: str,
     operators: bool = False,
+    bandwidth: str | None = None,
 ) -> None:
     """Simulate PROTOCOL deterministically, under random faults.
 
@@ -247,6 +254,7 @@ def command(
             liars,
             attacks,
             operators,
+            bandwidth,
         )
         if seed is not None:
             sys.exit(cluster_simulation.run_one(found, seed, whole))
@@ -264,8 +272,8 @@ def command(
         sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
     if service is not None or seconds is not None:
         raise click.UsageError("--service and --seconds need --cluster")
-    if operators:
-        raise click.UsageError("--operators needs --cluster")
+    if operators or bandwidth is not None:
+        raise click.UsageError(f"--{'operators' if operators else 'bandwidth'} needs --cluster")
     try:
         chosen = parse_faults(faults)
     except ValueError as error:

@@ -1,0 +1,214 @@
+"""The course of a seed on limited bandwidth, and its invariants `line-progress` and `wire-bytes`.
+
+One client writes and reads large values, which need less than half of the slowest line; another
+makes small writes.  Afterwards the leader may crash, or a member may have to catch up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Iterator
+from contextlib import contextmanager
+from itertools import permutations
+from random import Random
+
+from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
+from comitia.cluster_sim.cluster import POLL_S, SimulatedCluster
+from comitia.cluster_sim.invariants import check_replicas
+from comitia.cluster_sim.line_client import LineClient
+from comitia.cluster_sim.line_plan import LinePlan
+from comitia.cluster_sim.plan import Plan
+
+GRACE_S, TIME_FACTOR = 5.0, 3
+"""`line-progress` allows this time, plus this multiple of what the slowest line needs."""
+WIRE_FACTOR = 1.5
+"""`wire-bytes` allows this multiple of the copies that the protocol needs."""
+CONTROL_BYTES_A_S, CONTROL_BYTES_A_COMMAND = 3000, 500
+"""It adds these for each direction between two members: heartbeats, reports and votes."""
+LOAD_S, MIN_WRITES, MAX_WRITES = 6.0, 3, 25
+"""The writes last about this long, but their number stays in this range."""
+READS = 3
+MAX_STEP_BYTES = 8_000_000
+"""No step writes more, to save CPU time."""
+MISSED_S = 5.0
+"""A member that is down misses what the slowest line carries in this time."""
+PROBE_PAUSE_S = RETRY_S = 0.5
+CLIENT_TIMEOUT_MS = 60_000
+
+
+class LineScript:
+    """One run."""
+
+    def __init__(self, plan: Plan, lines: LinePlan, cluster: SimulatedCluster) -> None:
+        self._plan, self._lines, self._cluster, self._world = plan, lines, cluster, cluster.world
+        self._rng = Random(f"{plan.seed} line script")
+        self._machines = [*map(cluster.machine, cluster.ids), self._world.clients]
+        self._value = self._rng.randbytes(lines.value_bytes)
+        self._copy_s = lines.value_bytes / lines.bytes_a_s
+        self._write_s = plan.nodes * self._copy_s
+        self._is_byzantine = isinstance(cluster, ByzantineCluster)
+        self._writer, self._prober = (
+            LineClient(cluster, key if self._is_byzantine else id, CLIENT_TIMEOUT_MS)
+            for key, id in enumerate(self._rng.choices(cluster.ids, k=2), 1)
+        )
+        self._max_writes = min(MAX_WRITES, MAX_STEP_BYTES // lines.value_bytes)
+        self._has_limits = True
+        self._keys = self._needed_copies = self.answered = 0
+
+    async def run(self) -> None:
+        """Start the cluster, offer the load, and inject the plan's faults."""
+        cluster = self._cluster
+        cluster.checks_members = True
+        for one, other in permutations(self._machines, 2):
+            one.link_to(other).distance_s = self._lines.round_trip_ms / 2000
+        self._vary_rates()
+        await cluster.start_all()
+        await cluster.wait_until_healthy()
+        for client in (self._writer, self._prober):
+            await self._small_write(client, needed_s=0)
+        probing = asyncio.create_task(self._probe())
+        await self._offer_load()
+        for fault in self._plan.faults if self._plan.nodes > 2 else ():
+            await (self._fail_over() if fault.kind == "crash" else self._catch_up(fault.kind))
+            self._world.struck[fault.kind] += 1
+        probing.cancel()
+        if not self._is_byzantine:
+            await check_replicas(cluster)
+
+    def _vary_rates(self) -> None:
+        self._set_rates()
+        if self._lines.varies:
+            self._world.schedule(self._world.now + self._rng.uniform(0.2, 3), self._vary_rates)
+
+    def _set_rates(self) -> None:
+        lines = self._lines
+        rates = *lines.members_mbit, lines.clients_mbit
+        for machine, least in zip(self._machines, rates, strict=True):
+            mbit = least * (self._rng.choice((1, 1, 2, 10)) if lines.varies else 1)
+            machine.set_bandwidth(mbit if self._has_limits else None, queue_ms=lines.queue_ms)
+
+    # -- the steps --
+
+    async def _offer_load(self) -> None:
+        writes = max(round(LOAD_S * self._lines.load / self._write_s), MIN_WRITES)
+        writes = min(writes, self._max_writes)
+        with self._counting_bytes(f"{writes} writes"):
+            for due_s in self._schedule(writes, self._write_s):
+                await asyncio.sleep(due_s - self._world.now)
+                await self._in_time("a large write", self._write(), self._write_s, due_s)
+            await self._in_time("replication", self._cluster.wait_until_caught_up(), self._write_s)
+        with self._counting_bytes(f"{READS} reads"):
+            for due_s in self._schedule(READS, self._copy_s):
+                await asyncio.sleep(due_s - self._world.now)
+                read = self._call(self._writer, 1, "GET", "key1")
+                await self._in_time("a large read", read, self._copy_s, due_s)
+
+    def _schedule(self, count: int, needed_s: float) -> list[float]:
+        return [self._world.now + number * needed_s / self._lines.load for number in range(count)]
+
+    async def _fail_over(self) -> None:
+        leader = await self._cluster.wait_until_healthy()
+        self._world.note("fault", f"crash of n{leader}")
+        with self._counting_bytes("a failover"):
+            self._needed_copies += self._plan.nodes - 1  # a new leader may repeat the last value
+            self._cluster.kill(leader)
+            await self._small_write(self._writer, needed_s=0)
+        self._cluster.start(leader)
+        await self._cluster.wait_until_healthy()
+
+    async def _catch_up(self, kind: str) -> None:
+        """Let the follower on the slowest line miss some writes, or lose its disk too."""
+        cluster, leader = self._cluster, await self._cluster.wait_until_healthy()
+        late = min({*cluster.ids} - {leader}, key=lambda id: (self._lines.members_mbit[id - 1], id))
+        self._world.note("fault", f"{kind} of n{late}")
+        cluster.kill(late)
+        missed = min(round(MISSED_S / self._copy_s), self._max_writes)
+        await self._write_without_limits(missed)
+        if kind == "lost-disk":
+            assert isinstance(cluster, ByzantineCluster)
+            cluster.wipe(late)
+            missed = self._keys
+        await asyncio.sleep(self._rng.choice((0.5, 10.5)))  # PBFT's next audit takes a snapshot
+        hosts = cluster.hosts().values()
+        if any(host.snapshot_slot for host in hosts):
+            missed = self._keys
+        slot, what = max(host.applied for host in hosts), f"the return of n{late}"
+        with self._counting_bytes(what):
+            self._needed_copies += missed
+            cluster.start(late)
+            await self._in_time(what, self._until_applied(late, slot), missed * self._copy_s)
+        await cluster.wait_until_healthy()
+
+    async def _write_without_limits(self, count: int) -> None:
+        """This saves the CPU time of a long wait."""
+        self._has_limits = False
+        self._set_rates()
+        for _ in range(count):
+            await self._in_time("a large write", self._write(), self._write_s)
+        self._has_limits = True
+        self._set_rates()
+
+    async def _until_applied(self, id: int, slot: int) -> None:
+        while (host := self._cluster.hosts().get(id)) is None or host.applied < slot:
+            await asyncio.sleep(POLL_S)
+
+    # -- the clients --
+
+    async def _probe(self) -> None:
+        while True:
+            await self._small_write(self._prober, self._write_s)
+            await asyncio.sleep(PROBE_PAUSE_S)
+
+    async def _small_write(self, client: LineClient, needed_s: float) -> None:
+        await self._in_time("a small write", self._call(client, 0, "INCR", "probe"), needed_s)
+
+    async def _write(self) -> None:
+        """A value goes to one member, perhaps on to the leader, and from there to all others."""
+        self._keys += 1
+        is_forwarded = not self._is_byzantine and self._writer.number != self._cluster.leader()
+        copies = self._plan.nodes + is_forwarded
+        await self._call(self._writer, copies, "SET", f"key{self._keys}", self._value)
+
+    async def _call(self, client: LineClient, copies: int, *words: str | bytes) -> None:
+        """Repeat a command until it succeeds; a value must cross the network `copies` times."""
+        self._needed_copies += copies
+        while error := await client.call(*words):
+            self._world.note("clients", f"{words[0]!s} has failed: {error}")
+            if not self._is_byzantine and client.number not in self._cluster.hosts():
+                client.number = min(self._cluster.hosts())
+            await asyncio.sleep(RETRY_S)
+        self.answered += 1
+
+    # -- the invariants --
+
+    async def _in_time(
+        self, what: str, work: Awaitable[None], needed_s: float, due_s: float | None = None
+    ) -> None:
+        """Await `work`.  Its time counts from `due_s`, so that a growing backlog fails too."""
+        limit_s = GRACE_S + TIME_FACTOR * needed_s
+        try:
+            await asyncio.wait_for(work, (due_s or self._world.now) + limit_s - self._world.now)
+        except TimeoutError:
+            text = f"{what} has not ended in {limit_s:.1f} s; the lines need {needed_s:.1f} s"
+            self._world.fail("line-progress", text)
+
+    @contextmanager
+    def _counting_bytes(self, what: str) -> Iterator[None]:
+        before, began_s, answered = self._carried_bytes(), self._world.now, self.answered
+        self._needed_copies = 0
+        yield
+        carried, took_s = self._carried_bytes() - before, self._world.now - began_s
+        needed, nodes = self._needed_copies * len(self._value), self._plan.nodes
+        control = CONTROL_BYTES_A_S * (took_s + GRACE_S)
+        control += CONTROL_BYTES_A_COMMAND * (self.answered - answered)
+        allowed = WIRE_FACTOR * needed + control * nodes * max(1, nodes - 1)
+        text = (
+            f"{what} took {took_s:.1f} s and {carried:,} bytes; the values need {needed:,}, "
+            f"and {allowed:,.0f} are allowed"
+        )
+        self._world.note("cluster", text)
+        if carried > allowed:
+            self._world.fail("wire-bytes", text)
+
+    def _carried_bytes(self) -> int:
+        return sum(a.link_to(b).carried_bytes for a, b in permutations(self._machines, 2))
