@@ -2,9 +2,10 @@
 
 import asyncio
 import gc
+import sys
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
 from multiprocessing.pool import ThreadPool
@@ -144,3 +145,121 @@ def test_a_session_keeps_nothing_of_past_locks(member, connect):
     assert not any(each() for each in past)
     for state in (each._runtime.backend._current for each in (session, other)):
         assert not (state.waiting or state.refused or state.resent or state.lease._urgent)
+
+
+def test_the_next_job_may_take_another_branch_of_the_same_function(member, connect, in_pool):
+    lock = connect(member).lock("x", wait=0)
+
+    def job(is_first):
+        if is_first:
+            return lock.acquire()
+        with pytest.raises(comitia.NotAcquired):
+            return lock.acquire()
+
+    in_pool(partial(sys.settrace, None))  # frames that a tracer has marked all look alike
+    for _ in range(10):  # the second frame often gets the address of the first
+        held = in_pool(partial(job, True))
+        in_pool(partial(job, False))
+        held.release()
+
+
+def test_a_dispatcher_waits_for_the_places_that_it_has_acquired(member, connect, in_pool):
+    slots = connect(member).semaphore("x", 2, wait=0)
+
+    def dispatch():
+        slots.acquire()
+        slots.acquire()
+        with pytest.raises(comitia.NotAcquired):
+            slots.acquire()
+
+    async def dispatch_tasks():
+        await slots.acquire.aio()
+        await slots.acquire.aio()
+        with pytest.raises(comitia.NotAcquired):
+            await slots.acquire.aio()
+
+    for each in dispatch, partial(in_pool, dispatch), lambda: asyncio.run(dispatch_tasks()):
+        each()
+        in_pool(slots.release), slots.release()
+
+
+def test_a_job_owns_the_place_that_it_enters(member, connect, in_pool):
+    slots = connect(member).semaphore("x", 1, wait=0)
+    with slots.acquire(), pytest.raises(RuntimeError, match="not reentrant"):
+        slots.acquire()
+    in_pool(slots.acquire().__enter__)
+    with pytest.raises(comitia.NotAcquired):
+        slots.acquire()
+
+
+@pytest.mark.parametrize("step", ["_candidates", "_choose"])
+def test_simultaneous_releases_free_different_places(member, connect, step):
+    slots = connect(member).semaphore("x", 2)
+    places = slots.acquire(), slots.acquire()
+
+    def interrupted(*args):
+        delattr(slots, step)
+        result = getattr(slots, step)(*args)
+        slots.release()
+        return result
+
+    setattr(slots, step, interrupted)
+    slots.release()
+    assert all(each.lost for each in places)
+
+
+def test_release_spares_the_place_of_a_block(member, connect, in_pool):
+    slots = connect(member).semaphore("x", 2)
+    for release in slots.release, partial(in_pool, slots.release):
+        acquired = slots.acquire()
+        with slots as entered:
+            release()
+            assert acquired.lost and not entered.lost
+
+
+def test_a_block_that_has_released_early_spares_the_next_holder(member, connect, in_pool):
+    lock = connect(member).lock("x")
+    with lock as held:
+        held.release()
+        again = lock.acquire()
+    assert again.lost
+    with pytest.raises(RuntimeError, match="not held"), lock as held:
+        successor = in_pool(lambda: held.release() or lock.acquire())
+    assert not successor.lost
+
+
+def test_a_block_that_has_moved_to_another_exit_stack_frees_its_own_place(member, connect):
+    slots, stack = connect(member).semaphore("x", 2), ExitStack()
+    first = stack.enter_context(slots)
+    with slots as second:
+        stack.pop_all().close()
+        assert first.lost and not second.lost
+
+
+def test_each_asynchronous_generator_frees_its_own_place(member, connect):
+    slots = connect(member).semaphore("x", 2)
+
+    class Wrapper:
+        async def __aenter__(self):
+            return await slots.__aenter__()
+
+        async def __aexit__(self, *error):
+            await slots.__aexit__(*error)
+
+    async def plain(manager=slots):
+        async with manager as held:
+            yield held
+
+    async def stacked():
+        async with AsyncExitStack() as stack:
+            yield await stack.enter_async_context(slots)
+
+    async def main():
+        for rows in plain, stacked, partial(plain, Wrapper()):
+            one, other = rows(), rows()
+            first, second = await anext(one), await anext(other)
+            await one.aclose()
+            assert first.lost and not second.lost
+            await other.aclose()
+
+    asyncio.run(main())

@@ -4,54 +4,101 @@ A task is one caller, and so is the main thread.  Any other thread may belong to
 the next request while an earlier one still holds its lock, as with FastAPI's dependencies.  Context
 variables do not tell such requests apart, since the jobs of a plain pool share theirs.  The stack
 does: a pool calls all jobs from one place, but a function moves on once it has the lock.
+
+Nothing here refers to a frame.  That would keep its variables alive, and among them perhaps the
+generator whose end releases the lock.
 """
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import threading
+import weakref
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
+from contextvars import Context
 from itertools import islice
-from types import FrameType
+from types import CodeType, FrameType
+from typing import Any, NamedTuple
 
-_EXIT_STACK_METHODS = ExitStack.enter_context.__code__, ExitStack.__exit__.__code__
+_EXIT_STACK_METHODS = (
+    ExitStack.enter_context.__code__,
+    ExitStack.__exit__.__code__,
+    AsyncExitStack.enter_async_context.__code__,
+    AsyncExitStack.__aexit__.__code__,
+)
+_CONTEXT_METHODS = "__enter__", "__exit__", "__aenter__", "__aexit__"
+
+
+class Scope(NamedTuple):
+    """Identifies a running function, or an exit stack, for as long as that exists."""
+
+    identity: object
+    """The address of the frame, or a weak reference to the exit stack."""
+    code: CodeType | None
+    """None for an exit stack."""
+
+
+def scope_of_block() -> Scope:
+    """Return the scope whose `with` block the caller begins or ends, through any wrappers."""
+    for frame in _stack(sys._getframe(1)):
+        if frame.f_code.co_name not in _CONTEXT_METHODS or frame.f_code in _EXIT_STACK_METHODS:
+            break
+    return _scope(frame)
+
+
+def current_task() -> asyncio.Task[Any] | None:
+    """Like `asyncio.current_task`, but None outside an event loop."""
+    return asyncio.current_task() if asyncio._get_running_loop() else None
 
 
 class Caller:
     """The present thread or greenlet, and in it the asyncio `task`, if there is one."""
 
-    def __init__(self, task: object) -> None:
-        self.thread, self.task = threading.get_ident(), task
-        self._block: dict[FrameType, int] = {}
-        """The stack that has asked for the lock, innermost first, with each instruction."""
+    def __init__(self, task: asyncio.Task[Any] | None) -> None:
+        self.thread, self._is_task = threading.get_ident(), task is not None
+        self.task = task
+        """None once it has ended, because it keeps its result, or the frames of its exception."""
+        self._calls: list[tuple[Scope, object, int]] = []
+        """In a thread that may be a pool's: the scope, mark and instruction of each frame."""
+        if task is not None:
+            task.add_done_callback(self._forget_task, context=Context())
+        elif self.thread != threading.main_thread().ident:
+            frames = (each for each in _stack(sys._getframe(1)) if not _is_library(each))
+            self._calls = [(_scope(each), _mark(each), each.f_lasti) for each in frames]
 
-    def enter_block(self, frame: FrameType | None) -> None:
-        """Record that `frame` begins a `with` block, or is a call of `acquire`."""
-        self._block = {each: each.f_lasti for each in _stack(frame)}
+    def _forget_task(self, _: object) -> None:
+        self.task = None
 
-    def leave_block(self) -> None:
-        """Free the frames, whose variables may refer to the lock."""
-        self._block = {}
+    def close(self) -> None:
+        """Let go of the task, for which nothing is held any more."""
+        task, self.task = self.task, None
+        if task is not None:
+            task.remove_done_callback(self._forget_task)
 
-    def has_entered_at(self, frame: FrameType) -> bool:
-        """Return whether `frame`, or the `ExitStack` that it serves, has entered this block."""
-        entering = next(iter(self._block), None)
-        return entering is not None and _owner(entering) is _owner(frame)
+    def is_current(self, task: object) -> bool:
+        """Return whether this is the asyncio `task`, or the present thread if that is None."""
+        if task is not None:
+            return task is self.task
+        return not self._is_task and self.thread == threading.get_ident()
 
-    def is_stopped_by(self, waiting: Caller) -> bool:
-        """Return whether this caller cannot go on while the present one, `waiting`, waits."""
-        if self.thread != waiting.thread:
+    def is_stopped_by(self, task: object) -> bool:
+        """Return whether this caller cannot go on while `task`, or else this thread, waits."""
+        if self.thread != threading.get_ident():
             return False
-        if self.task is not None:
-            return waiting.task in (None, self.task)
+        if self._is_task:
+            return task in (None, self.task)
         if self.thread == threading.main_thread().ident:
             return True
-        block = self._block  # another thread may leave it meanwhile
-        exit_stacks = {id(_owner(each)) for each in block if each.f_code in _EXIT_STACK_METHODS}
+        return any(map(self._continues_in, _stack(sys._getframe(1))))
+
+    def _continues_in(self, frame: FrameType) -> bool:
+        present = _scope(frame)
         return any(
-            _has_moved(frame, block[frame]) if frame in block else id(_owner(frame)) in exit_stacks
-            for frame in _stack(sys._getframe(1))
+            scope.code is None or (frame.f_trace is mark and _has_moved(frame, instruction))
+            for scope, mark, instruction in self._calls
+            if scope == present
         )
 
 
@@ -61,8 +108,24 @@ def _stack(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def _owner(frame: FrameType) -> object:
-    return frame.f_locals["self"] if frame.f_code in _EXIT_STACK_METHODS else frame
+def _is_library(frame: FrameType) -> bool:
+    return frame.f_globals.get("__name__") == "comitia.coordination.locks"
+
+
+def _scope(frame: FrameType) -> Scope:
+    if frame.f_code in _EXIT_STACK_METHODS:
+        return Scope(weakref.ref(frame.f_locals["self"]), None)
+    return Scope(id(frame), frame.f_code)
+
+
+def _mark(frame: FrameType) -> object:
+    """Return what tells `frame` from a later call of its function, which may get its address.
+
+    Frames have no weak references, and only `f_trace` takes an object.  A debugger's stays.
+    """
+    if frame.f_trace is None:
+        frame.f_trace = lambda *event: None
+    return frame.f_trace
 
 
 def _has_moved(frame: FrameType, earlier: int) -> bool:

@@ -12,14 +12,14 @@ import logging
 import math
 import os
 import sys
-import threading
 import time
 from collections.abc import Awaitable, Callable
-from types import FrameType, TracebackType
+from types import TracebackType
 from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
+from weakref import WeakKeyDictionary
 
 from comitia.coordination.backends.interface import Claim, PlaceKind
-from comitia.coordination.callers import Caller
+from comitia.coordination.callers import Caller, Scope, current_task, scope_of_block
 from comitia.coordination.errors import (
     CoordinationError,
     LoginRefused,
@@ -28,6 +28,7 @@ from comitia.coordination.errors import (
     ObjectClosed,
     Unreachable,
 )
+from comitia.coordination.finalizers import may_wait_for
 from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, with_timeout
 from comitia.coordination.loop_thread import LoopThread
 from comitia.coordination.session_runtime import SessionRuntime
@@ -90,13 +91,15 @@ class HeldLock:
     releases the lock.  It cannot be pickled: pass `token` to other processes instead.
     """
 
-    def __init__(self, lock: DistributedLock, claim: Claim, task: object) -> None:
+    def __init__(self, lock: DistributedLock, claim: Claim, task: asyncio.Task[Any] | None) -> None:
         """Create the handle of a lock that has been requested but not yet granted.
 
         The lock will be held by the asyncio `task`, or by the current thread if `task` is None.
         """
         self._lock, self._claim = lock, claim
         self._caller = Caller(task)
+        self._in_block = False  # whether the end of a `with` block will release it
+        self._releases: list[object] = []  # the calls that have chosen it; the first one counts
         self._loop_thread: LoopThread | None = None
         self._process = os.getpid()
         self._lease: Lease | None = None
@@ -139,7 +142,9 @@ class HeldLock:
     release = DualMethod(_release, _release_aio)
 
     def __enter__(self) -> HeldLock:
-        self._caller.enter_block(sys._getframe().f_back)
+        if self._active:  # the block takes over from whoever has called `acquire`
+            self._caller.close()
+            self._caller, self._in_block = Caller(current_task()), True
         return self
 
     def __exit__(
@@ -155,7 +160,7 @@ class HeldLock:
             raise
 
     async def __aenter__(self) -> HeldLock:
-        return self
+        return self.__enter__()
 
     async def __aexit__(
         self,
@@ -176,16 +181,21 @@ class HeldLock:
         state = ", in doubt" if doubt else ", lost" if self.lost else ""
         return f"<{self._claim}, token {self.token}{state}>"
 
+    def _would_deadlock(self, task: object) -> bool:
+        """Return whether this stays held for as long as `task`, or else this thread, waits."""
+        has_owner = self._in_block or self._claim.kind != "semaphore"
+        return has_owner and not self.forked and self._caller.is_stopped_by(task)
+
     def _granted(self, claim: Claim) -> None:
         self._claim, self._lease, self.token = claim, claim.lease, claim.token
         self._active = True
 
-    def _cancel(self, task: asyncio.Task[Any] | None) -> None:
-        """Cancel the `task` that runs the `async with` block, because the lock is lost.
+    def _cancel(self) -> None:
+        """Cancel the task that runs the `async with` block, because the lock is lost.
 
         Call this in the event loop of that task.
         """
-        if self._active and task is not None:
+        if self._active and (task := self._caller.task) is not None:
             self._cancelled = True
             task.cancel()
 
@@ -196,7 +206,8 @@ class DistributedLock:
     Use it in `with` or `async with`, which yield a `HeldLock`, or call `acquire` and `release`.
     Threads and tasks may share one object; each acquires the lock separately.  It is not reentrant:
     a holder that would wait for itself gets a RuntimeError.  The next job of a thread pool is
-    another caller, and waits.
+    another caller, and waits.  What a semaphore's `acquire` returns has no owner, so one caller may
+    acquire all places, and wait until others release them.
     """
 
     def __init__(
@@ -207,12 +218,14 @@ class DistributedLock:
         `reduced` is what `__reduce__` returns when the lock is pickled for another process.
         """
         self._runtime, self._options, self._reduced = runtime, options, reduced
+        self._blocks = WeakKeyDictionary[HeldLock, Scope]()
+        """The open `with` blocks, including those that have called `held.release()`."""
 
     # -- context managers --
 
     def __enter__(self) -> HeldLock:
         forbid_in_event_loop("`async with`")
-        return self._enter(self._options.wait_s, sys._getframe().f_back)
+        return self._enter(self._options.wait_s, scope_of_block())
 
     def __exit__(
         self,
@@ -220,16 +233,17 @@ class DistributedLock:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        held = None
+        held, call = None, object()
         try:
-            held = self._find_held(None, sys._getframe().f_back)
+            held = self._choose(call, None, scope_of_block())
             self._leave(held, error)
-        except BaseException:
-            self._abandon(held or self._find_held(None, sys._getframe().f_back))
+        except BaseException as failure:  # a signal handler may raise at any point
+            if not isinstance(failure, _NotHeld):
+                self._abandon(held or self._choose(call, None, scope_of_block()))
             raise
 
     async def __aenter__(self) -> HeldLock:
-        return await self._enter_aio(self._options.wait_s, cancels=True)
+        return await self._enter_aio(self._options.wait_s, scope_of_block())
 
     async def __aexit__(
         self,
@@ -237,7 +251,7 @@ class DistributedLock:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._leave_aio(self._find_held(asyncio.current_task()), error)
+        await self._leave_aio(self._choose(object(), current_task(), scope_of_block()), error)
 
     # -- acquire and release --
 
@@ -250,11 +264,11 @@ class DistributedLock:
         """
         forbid_in_event_loop("`await ....acquire.aio()`")
         wait_s = self._options.wait_s if wait is None else validate_wait(wait)
-        return self._enter(wait_s, sys._getframe())
+        return self._enter(wait_s, None)
 
     async def _acquire_aio(self, wait: float | None = None) -> HeldLock:
         wait_s = self._options.wait_s if wait is None else validate_wait(wait)
-        return await self._enter_aio(wait_s, cancels=False)
+        return await self._enter_aio(wait_s, None)
 
     acquire = DualMethod(_acquire, _acquire_aio)
 
@@ -265,10 +279,17 @@ class DistributedLock:
         while it was held, and RuntimeError if it is not held.  In asyncio, write `await
         lock.release.aio()`.
         """
-        self._find_held(None).__exit__(None, None, None)
+        held, call = None, object()
+        try:
+            held = self._choose(call, None, None)
+            self._leave(held, None)
+        except BaseException as error:
+            if not isinstance(error, _NotHeld):
+                self._abandon(held or self._choose(call, None, None))
+            raise
 
     async def _release_aio(self) -> None:
-        await self._leave_aio(self._find_held(asyncio.current_task()), None)
+        await self._leave_aio(self._choose(object(), current_task(), None), None)
 
     release = DualMethod(_release, _release_aio)
 
@@ -289,8 +310,8 @@ class DistributedLock:
 
     # -- threads --
 
-    def _enter(self, wait_s: float | None, block: FrameType | None) -> HeldLock:
-        """Acquire the lock; `block` is the frame of the `with` statement, or that of `acquire`."""
+    def _enter(self, wait_s: float | None, block: Scope | None) -> HeldLock:
+        """Acquire the lock; `block` is the scope of the `with` statement, None for `acquire`."""
         retries = _Retries(self)
         while self._campaigns(wait_s):
             try:
@@ -300,59 +321,63 @@ class DistributedLock:
             time.sleep(RETRY_S)
         return self._enter_once(wait_s, block)
 
-    def _enter_once(self, wait_s: float | None, block: FrameType | None) -> HeldLock:
-        held = self._begin(None)
+    def _enter_once(self, wait_s: float | None, block: Scope | None) -> HeldLock:
+        held = self._begin(None, block)
         try:  # a signal handler may raise at any point of this block
-            held._caller.enter_block(block)
             self._runtime.wait(self._hold(held._claim, wait_s))
             return self._entered(held, lambda: self._handle_loss(held))
         except BaseException:
             self._abandon(held)
+            self._blocks.pop(held, None)
             raise
 
     def _leave(self, held: HeldLock, error: BaseException | None) -> None:
         lost = self._mark_released(held)
         if held.forked:
             return  # the parent is still in its block
-        if not self._runtime.closed:  # a closed session has released all its locks
+        if not _may_wait(held):
+            self._abandon(held)
+        elif not self._runtime.closed:  # a closed session has released all its locks
             self._runtime.wait(self._release_held(held))
         if lost is not None and error is None:
             raise lost
 
     # -- asyncio --
 
-    async def _enter_aio(self, wait_s: float | None, cancels: bool) -> HeldLock:
+    async def _enter_aio(self, wait_s: float | None, block: Scope | None) -> HeldLock:
         retries = _Retries(self)
         while self._campaigns(wait_s):
             try:
-                return await self._enter_once_aio(wait_s, cancels)
+                return await self._enter_once_aio(wait_s, block)
             except (Lost, Unreachable) as error:
                 retries.raise_unless_retryable(error)
             await asyncio.sleep(RETRY_S)
-        return await self._enter_once_aio(wait_s, cancels)
+        return await self._enter_once_aio(wait_s, block)
 
-    async def _enter_once_aio(self, wait_s: float | None, cancels: bool) -> HeldLock:
-        held = self._begin(asyncio.current_task())
+    async def _enter_once_aio(self, wait_s: float | None, block: Scope | None) -> HeldLock:
+        held = self._begin(asyncio.current_task(), block)
         try:
             hold = self._hold(held._claim, wait_s)
             await asyncio.wrap_future(self._runtime.run(hold))
         except BaseException:
             self._abandon(held)
             raise
-        if self._options.on_lost is not None or self._options.rejoins or not cancels:
+        if self._options.on_lost is not None or self._options.rejoins or block is None:
             return self._entered(held, lambda: self._handle_loss(held))
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
-        return self._entered(held, lambda: loop.call_soon_threadsafe(held._cancel, task), True)
+        loop = asyncio.get_running_loop()
+        return self._entered(held, lambda: loop.call_soon_threadsafe(held._cancel), True)
 
     async def _leave_aio(self, held: HeldLock, error: BaseException | None) -> None:
-        lost, task = self._mark_released(held), asyncio.current_task()
+        lost, task = self._mark_released(held), current_task()
         if held.forked:
             return
         if held._cancelled and task is not None:
             others = task.uncancel()
             if isinstance(error, asyncio.CancelledError) and not others:
                 error = None  # it was cancelled only because of the loss
-        if not self._runtime.closed:
+        if task is None or not _may_wait(held):  # a dropped coroutine is being closed
+            self._abandon(held)
+        elif not self._runtime.closed:
             released = self._runtime.run(self._release_held(held))
             await asyncio.shield(asyncio.wrap_future(released))  # released even if nobody waits
         if lost is not None and error is None:
@@ -369,22 +394,22 @@ class DistributedLock:
             self._options.kind, self._options.name, self._options.size, self._options.value
         )
 
-    def _begin(self, task: object) -> HeldLock:
+    def _begin(self, task: asyncio.Task[Any] | None, block: Scope | None) -> HeldLock:
         """Return a new `HeldLock`, not yet acquired, for the calling thread or the asyncio `task`.
 
         Raises RuntimeError if the caller holds the lock already and would deadlock by waiting for
         it.
         """
         install_signal_handlers()
-        held = HeldLock(self, self._claim(), task)
-        place, size = held._claim.place, held._claim.size
-        all_held = [each for each in list(self._runtime.held) if each._claim.place == place]
-        callers = (each._caller for each in all_held if not each.forked)
-        if size and sum(each.is_stopped_by(held._caller) for each in callers) >= size:
+        claim = self._claim()
+        all_held = [each for each in list(self._runtime.held) if each._claim.place == claim.place]
+        if claim.size and sum(each._would_deadlock(task) for each in all_held) >= claim.size:
             raise RuntimeError(
-                f"{held._claim} is not reentrant: this caller holds it already, and "
-                "would wait for itself"
+                f"{claim} is not reentrant: this caller holds it already, and would wait for itself"
             )
+        held = HeldLock(self, claim, task)
+        if block is not None:
+            held._in_block, self._blocks[held] = True, block
         return held
 
     def _entered(
@@ -407,28 +432,52 @@ class DistributedLock:
         assert held._lease is not None
         held._lease.on_end(held._claim, lambda: _notify(callback), urgent)
 
-    def _find_held(self, task: object, block: FrameType | None = None) -> HeldLock:
-        """Return the `HeldLock` that `release` should release; raise RuntimeError if none exists.
+    def _choose(self, call: object, task: object, block: Scope | None) -> HeldLock:
+        """Return what the end of `block`, or else `release`, releases.  Raises RuntimeError.
 
-        Only locks acquired through this object count.  The result is the one that the frame `block`
-        has entered, in whichever thread.  Failing that, it is the latest one of `task`, or of the
-        current thread if `task` is None; and failing that, the latest one of any caller.
+        Concurrent calls get different results, and a repetition of `call` gets the same.  This
+        takes no mutex, because a finalizer or a signal handler may interrupt it, and release too.
         """
-        here: list[HeldLock] = [each for each in list(self._runtime.held) if each._lock is self]
-        if not here:
-            raise RuntimeError(
-                f"{self._claim()} is not held by this object: keep what "
-                f"session.{self._options.kind}(...) returned, and call release() of that"
-            )
-        if len(here) > 1:
-            who = threading.get_ident(), task
-            entered = [each for each in here if block and each._caller.has_entered_at(block)]
-            own = [each for each in here if (each._caller.thread, each._caller.task) == who]
-            here = entered or own or here
-            if not (entered or (own and task)):
-                # The caller may be any of them, and one that has lost must not free its successor.
-                here = [each for each in here if each.lost and not each.forked] or here
-        return here[-1]
+        while True:
+            here: list[HeldLock] = [each for each in list(self._runtime.held) if each._lock is self]
+            for held in here:
+                if held._releases[:1] == [call]:
+                    self._blocks.pop(held, None)
+                    return held
+            here = self._candidates([each for each in here if not each._releases], task, block)
+            if not here:
+                raise _NotHeld(
+                    f"{self._claim()} is not held by this object: keep what "
+                    f"session.{self._options.kind}(...) returned, and call release() of that"
+                )
+            here[-1]._releases.append(call)
+
+    def _candidates(
+        self, here: list[HeldLock], task: object, block: Scope | None
+    ) -> list[HeldLock]:
+        """Return those of `here` that the caller most likely means, oldest first."""
+        if block is not None:
+            handles = filter(None, (each() for each in self._blocks.keyrefs()))
+            scopes = {each: self._blocks.get(each) for each in handles if each.token}
+            if entered := [each for each, scope in scopes.items() if scope == block]:
+                if entered[-1] in here:
+                    return entered
+                # The block has released its own, and may have acquired another since.
+                self._blocks.pop(entered[-1], None)
+                return [
+                    each for each in here if each._caller.is_current(task) and not each._in_block
+                ]
+            if block.code is None:  # `pop_all` has moved the block from another exit stack
+                stacked = {each for each, scope in scopes.items() if scope and scope.code is None}
+                here = [each for each in here if each in stacked] or here
+        own = [each for each in here if each._caller.is_current(task)]
+        here = own or here
+        if not (own and block):
+            here = [each for each in here if not each._in_block] or here
+        if not (own and task):
+            # The caller may be any of them, and one that has lost must not free its successor.
+            here = [each for each in here if each.lost and not each.forked] or here
+        return here
 
     def _mark_released(self, held: HeldLock) -> Lost | None:
         """Mark the lock `held` as released.
@@ -443,14 +492,14 @@ class DistributedLock:
             except Lost as error:
                 lost = error
         held._active = False
-        held._caller.leave_block()
+        held._caller.close()
         self._runtime.held.pop(held, None)
         return lost
 
     def _abandon(self, held: HeldLock) -> None:
         """Release the lock `held` in the background, even if it was lost or never granted."""
         held._active = False
-        held._caller.leave_block()
+        held._caller.close()
         self._runtime.held.pop(held, None)
         with contextlib.suppress(RuntimeError):  # a closed session holds nothing
             self._runtime.run(self._release_held(held))
@@ -560,6 +609,14 @@ class DistributedLock:
                 held._granted(claim)
                 self._on_loss(held, lambda: self._handle_loss(held))
                 break
+
+
+class _NotHeld(RuntimeError):
+    """A release has found nothing to release."""
+
+
+def _may_wait(held: HeldLock) -> bool:
+    return held._loop_thread is None or may_wait_for(held._loop_thread.loop)
 
 
 def _notify(callback: Callable[[], object]) -> None:

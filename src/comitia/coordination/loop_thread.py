@@ -12,6 +12,7 @@ import os
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future
+from contextvars import Context
 from queue import Empty, SimpleQueue
 from ssl import SSLContext
 from typing import Any, TypeVar
@@ -58,13 +59,16 @@ class DialerLoop(RealTimeLoop):
 
 
 class LoopThread:
-    """An event loop that runs in a daemon thread until `close` is called."""
+    """An event loop that runs in a daemon thread until `close` is called.
+
+    Its tasks inherit no context variables, whose values they would keep alive.
+    """
 
     def __init__(self) -> None:
         self.process = os.getpid()
         """The ID of the process that has the thread; a forked child inherits only this object."""
         self._closing = False  # checked after scheduling: `close` cancels all earlier calls
-        self._start_thread()
+        Context().run(self._start_thread)
 
     def _start_thread(self) -> None:
         self.loop: asyncio.AbstractEventLoop = DialerLoop()
@@ -77,7 +81,7 @@ class LoopThread:
 
     def run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
         """Schedule `coroutine` in this loop, and return a future for its result."""
-        running = asyncio.run_coroutine_threadsafe(coroutine, self.loop)
+        running = Context().run(asyncio.run_coroutine_threadsafe, coroutine, self.loop)
         if self._closing:
             running.cancel()
         return running
@@ -101,7 +105,7 @@ class LoopThread:
                 begun.append(self.loop.create_task(coroutine))
                 begun[0].add_done_callback(on_done)
 
-            self.loop.call_soon_threadsafe(begin)
+            self.loop.call_soon_threadsafe(begin, context=Context())
             if self._closing:
                 raise CancelledError
 

@@ -12,10 +12,12 @@ import os
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, TypeVar
 
 from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.errors import Unreachable
+from comitia.coordination.finalizers import may_wait_for
 from comitia.coordination.gevent_loop import GeventLoopThread, threads_are_greenlets
 from comitia.coordination.lease_timer import with_timeout
 from comitia.coordination.loop_thread import LoopThread, SimulatedLoopThread
@@ -122,6 +124,9 @@ class SessionRuntime:
             return
         if isinstance(loop_thread, SimulatedLoopThread):
             self._simulated_close = loop_thread.close_after(_disconnect(backend))
+        elif not may_wait_for(loop_thread.loop):
+            stop = partial(self._stop, started)
+            loop_thread.loop.call_soon_threadsafe(loop_thread.start_callback, stop)
         else:
             loop_thread.wait(_disconnect(backend))
             loop_thread.close()
