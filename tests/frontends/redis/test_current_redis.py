@@ -40,7 +40,7 @@ def test_the_later_commands_are_declared_as_redis_declares_them(ask):
             ), command.name  # fmt: skip
             if command.level >= 5:
                 assert {name.decode()[1:] for name in info[6]} == {*categories_of(command)}
-                (ours,), (theirs,) = specifications(command.name), info[8]
+                (ours,), (theirs,) = specifications(command), info[8]
                 assert [flag.encode() for flag in ours[b"flags"]] == [*theirs[b"flags"]]
                 assert ours[b"find_keys"] == theirs[b"find_keys"]
 

@@ -2,6 +2,9 @@
 
 import pytest
 
+from comitia.machines.locks.machine import OTHER_USER, WRITES
+from comitia.machines.redis import Redis
+
 EVERY_USE = (
     "DO OPEN secret 60000 title", "DO HOLD secret 1 job 1 value", "do renew secret",
     "ASK CLAIMS secret", "AWAIT secret 0 1", "DO DROP secret 1", "DO CLOSE secret",
@@ -30,6 +33,7 @@ def test_only_operators_list_sessions(login, rules):
     assert "secret" in operator("COORDINATION.ASK SESSIONS")
     assert web("COORDINATION.ASK PLACES") == "*0"
     assert web("COORDINATION.ASK sessions").startswith("-NOPERM")
+    assert web("COORDINATION.DO SESSIONS").startswith("-NOPERM")
     assert "no permissions" in operator("ACL DRYRUN web COORDINATION.ASK SESSIONS")
 
 
@@ -52,3 +56,49 @@ def test_no_diagnostic_and_no_notification_shows_the_name_of_a_session(login, ow
     for listener in listeners:
         while b"billing:last" not in (message := listener.reply()):
             assert b"secret" not in message
+
+
+@pytest.mark.parametrize("owner", ["~billing:* +@all", "~* &* +@all"])
+@pytest.mark.parametrize("rules", ["~web:* +@all -@dangerous", "~* &* +@all -@dangerous"])
+def test_knowing_the_name_of_a_session_gives_no_right_to_it(login, owner, rules):
+    billing, web = login("billing", owner), login("web", rules)
+    billing("COORDINATION.DO OPEN s 60000 title")
+    token = billing("COORDINATION.DO HOLD s 1 job 1 value")
+    for database in (0, 1):
+        web(f"SELECT {database}")
+        for word in WRITES.keys() - {b"COUNT"}:
+            line = f"COORDINATION.DO {word.decode()} s" + " 1" * (WRITES[word][1] - 1)
+            assert web(line) == web(line.lower()) == f"-{OTHER_USER.text}"
+            assert OTHER_USER.text in [web(each) for each in ("MULTI", line, "EXEC")][-1]
+            assert "not allowed" in web(f"EVAL 'return redis.call(unpack(ARGV))' 0 {line}")
+    assert web("COORDINATION.DO COUNT s 1") == ":1"
+    assert token in web("COORDINATION.ASK AT job")
+    assert login("billing")("COORDINATION.DO RENEW s") == ":2"
+    assert login("default")("COORDINATION.DO CLOSE s") == ":1"
+    assert web("COORDINATION.DO OPEN s 60000 title") == web("COORDINATION.DO CLOSE s") == ":1"
+
+
+def test_a_user_keeps_its_sessions_when_it_becomes_an_operator_or_ceases_to_be_one(login):
+    ann, web = login("ann", "~* &* +@all"), login("web", "+@all")
+    web("COORDINATION.DO OPEN web 60000 title")
+    for number, rule in enumerate(["-keys", "+@all", "-keys"]):
+        ann(f"COORDINATION.DO OPEN s{number} 60000 title")
+        ann(f"ACL SETUSER ann {rule}")
+        assert ann(f"COORDINATION.DO RENEW s{number}") == ":2"
+        assert web(f"COORDINATION.DO CLOSE s{number}").startswith("-NOPERM")
+    assert ann("COORDINATION.DO CLOSE web").startswith("-NOPERM")
+
+
+def test_sessions_have_users_from_level_8_on_and_snapshots_keep_them():
+    def do(user, words):
+        return f"AS {user} COORDINATION.DO {words}".encode().split()
+
+    machine, copy = Redis(7), Redis()
+    machine.apply([do("ann", "OPEN old 9 t"), [b"LEVEL", b"8"], do("ann", "OPEN new 9 t")])
+    copy.restore(machine.snapshot())
+    assert copy.digest() == machine.digest()
+    assert copy.apply([do("bob", "OPEN old 9 t"), do("bob", "CLOSE new")]) == [1, OTHER_USER]
+    assert copy.apply([do("ann", "RENEW old"), do("ann", "RENEW new")]) == [2, 2]
+    assert copy.renews(do("ann", "RENEW new"))
+    assert copy.apply([copy.expire(b"new", 2)]) == [1]
+    assert not copy.coordination.table.users

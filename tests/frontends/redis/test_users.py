@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 import redis
+from captured_logs import captured_logs
 from redis.exceptions import NoPermissionError
 from redis_peer import Peer
 from served_member import Stage
@@ -132,8 +133,51 @@ def test_a_user_does_what_its_rules_say_and_nothing_else(client: Connect) -> Non
         with pytest.raises(redis.ResponseError, match="The user executing the script can't"):
             bob.eval(f"return {hidden}", 0)
     assert bob.execute_command("ACL", "WHOAMI") == b"bob"
-    newest = admin.execute_command("ACL", "LOG", 1)[0]
-    assert b"acl|setuser" in (newest if isinstance(newest, list) else newest.values())
+    assert [each["object"] for each in admin.acl_log(3)] == ["flushall", "x", "acl|setuser"]
+
+
+def test_the_log_shows_refusals_in_scripts_and_groups_repeats(client: Connect) -> None:
+    client().execute_command("ACL", "SETUSER", "bob", "on", ">pw", "+@scripting", "+get")
+    with pytest.raises(redis.AuthenticationError):
+        client("bob", "wrong").ping()
+    bob = client("bob", "pw")
+    for run in (bob.eval, bob.eval_ro):
+        run("for i = 1, 100 do redis.pcall('get', 'k') redis.pcall('time') end", 0)
+        run("return redis.acl_check_cmd('del', 'k')", 0)
+        with pytest.raises(NoPermissionError):
+            bob.get("k")
+    entries = [(each["object"], each["context"], each["count"]) for each in client().acl_log()]
+    assert entries[:3] == [("k", "toplevel", 2), ("time", "lua", 200), ("k", "lua", 200)]
+    assert entries[-1] == ("AUTH", "toplevel", 1)
+
+
+@pytest.mark.parametrize(
+    ("changes", "ineffective"),
+    [
+        ("+@all (+@sql) -@sql:payroll", "-@sql:payroll"),
+        ("(+@sql); -@sql:pay*", "-@sql:pay*"),
+        ("+@all -@sql:payroll; (+@sql)", "-@sql:payroll"),
+        ("+@sql; -@sql:x:read +@sql:x:read", "-@sql:x:read +@sql:x:read"),
+        ("(+@sql:shop); -@sql", "-@sql"),
+        ("(+@etcd); -@ETCD", "-@etcd"),
+        ("(+@all +@etcd)", "+@etcd"),
+        ("~* &* +@all +@sql:*:read", "+@sql:*:read"),
+        ("+@all (+@sql -@sql:payroll)", None),
+        ("+@sql -@sql:x +@sql:x:read", None),
+        ("+@sql -@sql:x (+@sql:x:read)", None),
+        ("+@sql:shop +@sql:*:read -@sql:payroll", None),
+        ("+@etcd; -@etcd; -@etcd +@etcd", None),
+    ],
+)
+def test_a_rule_for_a_service_without_an_effect_gets_a_warning(
+    stage: Stage, client: Connect, changes: str, ineffective: str | None
+) -> None:
+    stage.front.door.access.services = ("sql", "etcd")
+    with captured_logs() as lines:
+        for rules in changes.split(";"):
+            assert client().execute_command("ACL", "SETUSER", "bob", *rules.split()) == b"OK"
+    warned = [line["rules"] for line in lines if line["event"] == "ACL rules have no effect"]
+    assert warned == ([ineffective] if ineffective else [])
 
 
 def test_the_log_of_refusals_shortens_long_names(client: Connect) -> None:

@@ -38,6 +38,7 @@ def redis_listener(
             auth.users_changed()
 
         databases_of(service).admit(users_changed)
+        databases_of(service).calls.on_denial = listener.access.note_in_script
         listener.limiter = MemoryLimiter(service, listener.refuse_more, quotas)
     return listener
 

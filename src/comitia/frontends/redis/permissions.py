@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Container, Iterable, Mapping, Sequence
 from hmac import compare_digest
-from itertools import count
+from itertools import count, islice
 from typing import NamedTuple, Protocol
 
 from comitia.frontends.redis.blocked_clients import BlockedClient, BlockedClients
@@ -41,6 +41,10 @@ ACL_LOG_LENGTH = 128
 """The number of refusals kept for ACL LOG."""
 ACL_LOG_NAME_BYTES = 4096
 """An entry keeps this much of the name of a key, a channel or a user."""
+ACL_LOG_GROUPING_S = 60
+"""A refusal that is repeated within this time gets no new entry, as in Redis."""
+ACL_LOG_GROUPED = 10
+"""Only so many of the newest entries are searched for it."""
 NO_AUTH = Failure("NOAUTH Authentication required.")
 PlainCommands = Mapping[bytes, tuple[bool, int, int]]
 
@@ -56,6 +60,8 @@ class AclLogEntry(NamedTuple):
     client: str
     id: int = 0
     wall_ms: int = 0
+    times: int = 1
+    first_wall_ms: int = 0
 
 
 class AclClient(Protocol):
@@ -274,15 +280,30 @@ class AccessControl:
     def note(self, connection: AclClient, why: AclDenial, user: bytes) -> None:
         """Add an entry to the ACL LOG for a denied command or a failed login."""
         context = "multi" if connection.transaction.open else "toplevel"
-        names = why.object[:ACL_LOG_NAME_BYTES], user[:ACL_LOG_NAME_BYTES]
-        what = why.reason, context, *names, time.monotonic(), connection.address
-        self.refused.appendleft(AclLogEntry(*what, next(self._entry_ids), int(1000 * time.time())))
+        self._log(why, user, context, connection.address)
+
+    def note_in_script(self, why: AclDenial, user: bytes) -> None:
+        """Add an entry to the ACL LOG for a command that a script of `user` may not call."""
+        self._log(why, user, "lua", "lua")
+
+    def _log(self, why: AclDenial, user: bytes, context: str, client: str) -> None:
+        what = why.reason, context, why.object[:ACL_LOG_NAME_BYTES], user[:ACL_LOG_NAME_BYTES]
+        now_s, wall_ms = time.monotonic(), int(1000 * time.time())
+        recent = islice(self.refused, ACL_LOG_GROUPED)
+        same = next((each for each in recent if each[: len(what)] == what), None)
+        if same is not None and now_s - same.at_s <= ACL_LOG_GROUPING_S:
+            self.refused.remove(same)
+            entry = same._replace(at_s=now_s, client=client, wall_ms=wall_ms, times=same.times + 1)
+        else:
+            entry = AclLogEntry(*what, now_s, client, next(self._entry_ids), wall_ms, 1, wall_ms)
+        self.refused.appendleft(entry)
 
 
 def check_request(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
     """Like `check_permission`, for a client's command: only operators may list lock sessions."""
-    if command.name == "COORDINATION.ASK" and args[1].upper() == b"SESSIONS":
-        return None if user.everything else AclDenial("command", b"coordination.ask|sessions")
+    if command.group == "coordination" and args[1].upper() == b"SESSIONS":
+        denial = AclDenial("command", f"{command.name.lower()}|sessions".encode())
+        return None if user.everything else denial
     return check_permission(user, command, args)
 
 

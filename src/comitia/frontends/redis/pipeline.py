@@ -18,6 +18,7 @@ from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES, restor
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import with_database
+from comitia.machines.redis.key_access import ACL_LEVEL
 from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.system import time
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
@@ -118,6 +119,8 @@ class CommandBatch:
         if not command.local:
             # A read of a new feature level goes as a write, which records that level in the log.
             writes = command.writes or server.must_record(level, command.changed)
+            if connection.restricted and command.group == "scripting":
+                writes = writes or server.must_record(ACL_LEVEL)
             finish = partial(publish_reply, connection, args) if command.group == "pubsub" else None
             return (BackendCommand(for_log(connection, command, args), writes, finish),)
         if self._slots and not command.free:
@@ -197,9 +200,13 @@ def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) ->
     The command is prefixed with the client's database number.  A Lua script can get two more
     prefixes.  If its user has ACL restrictions, it gets the user's name.  If it may write and this
     member's memory is full, it gets the word TIGHT, which tells the state machine that memory is
-    full.
+    full.  A restricted user's lock commands get its name, too.
     """
     addressed = with_database(connection.database, args)
+    if connection.restricted and command.name == "COORDINATION.DO" and connection.user is not None:
+        # An older leader would give no priority to a renewal behind the prefix.
+        is_bare = args[1] == b"RENEW" and not connection.server.allows(ACL_LEVEL)
+        return addressed if is_bare else [b"AS", connection.user.name, *addressed]
     if command.group != "scripting":
         return addressed
     if connection.restricted and connection.user is not None:

@@ -57,6 +57,9 @@ LARGEST = 1 << 53
 NOT_TIMED = Failure("ERR this cluster keeps no sessions, since nobody may end one")
 """The reply to OPEN for a session that needs an owner.  Released replicas store the same text."""
 NOT_OWNER = Failure("NOTOWNER this session belongs to another client key")
+OTHER_USER = Failure("NOPERM this lock session belongs to another user")
+_AN_OPERATOR = b"\0"
+"""Stands for the user of a session that an operator has opened: the log does not say which."""
 _OWNED_NAME = re.compile(rb"c([1-9][0-9]{0,17})/.{1,64}")
 CHUNK_ROWS = 1000
 """The number of sessions, resources or counters in one chunk of a snapshot."""
@@ -204,6 +207,12 @@ class _RowsWithVotes(_Rows):
     expiry_votes: list[tuple[bytes, tuple[int, list[int]]]] = []
 
 
+class _RowsWithUsers(_RowsWithVotes):
+    """A longer chunk, which is written from feature level 8 on."""
+
+    users: list[tuple[bytes, list[bytes]]] = []
+
+
 @old_members("knows")
 class LockMachine:
     """The replicated state machine of the lock service: client sessions, their locks, and counters.
@@ -256,6 +265,29 @@ class LockMachine:
             told(replies)
         self._report_news()
         return replies
+
+    def apply_as(self, user: bytes | None, command: Command, time_ms: int) -> Reply:
+        """Execute the `command` of a restricted `user`, or of an operator if that is None.
+
+        A session belongs to the user who opens it.  Operators may change every session.
+        """
+        state, word = self._state, command[0].upper()
+        if len(command) < 2 or word in READS or word == b"COUNT":
+            return self.apply([command], time_ms)[0]
+        name = command[1]
+        if user is not None and name in state.users and user not in state.users[name]:
+            return OTHER_USER
+        existed = name in state.sessions
+        (reply,) = self.apply([command], time_ms)
+        if not existed and name in state.sessions:
+            state.users[name] = [_AN_OPERATOR if user is None else user]
+        return reply
+
+    def demote(self, operator: bytes) -> None:
+        """Let a user who ceases to be an operator keep the sessions that it may have opened."""
+        for users in self._state.users.values():
+            if _AN_OPERATOR in users and operator not in users:
+                users.append(operator)
 
     def _report_news(self) -> None:
         woken, self._state.woken = self._state.woken, {}
@@ -382,6 +414,8 @@ class LockMachine:
             "lock": _place_rows(state),
             "counter": [*state.counters.items()],
         }
+        if state.users:
+            tables["user of lock session"] = [*state.users.items()]
         return chain(
             single_part("fencing tokens", (state.last, state.floor), query),
             *(
@@ -413,6 +447,9 @@ class LockMachine:
         votes = sorted(state.expiry_votes.items())
         for start in range(0, len(votes), CHUNK_ROWS):
             chunks.append(as_chunk(_RowsWithVotes(expiry_votes=votes[start : start + CHUNK_ROWS])))
+        users = [*state.users.items()]
+        for start in range(0, len(users), CHUNK_ROWS):
+            chunks.append(as_chunk(_RowsWithUsers(users=users[start : start + CHUNK_ROWS])))
         return iter(chunks)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -426,7 +463,7 @@ class LockMachine:
             state.time_ms, state.last = head.time_ms, head.last
             state.floor, state.resuming = head.floor, head.resuming
             for chunk in rest:
-                _restore(state, msgspec.msgpack.decode(chunk, type=_RowsWithVotes))
+                _restore(state, msgspec.msgpack.decode(chunk, type=_RowsWithUsers))
         except (*MALFORMED, LookupError) as error:
             raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
         self._state = state
@@ -454,7 +491,8 @@ def _place_rows(
     ]
 
 
-def _restore(state: LockTable, rows: _RowsWithVotes) -> None:
+def _restore(state: LockTable, rows: _RowsWithUsers) -> None:
+    state.users.update(rows.users)
     for name, ttl_ms, title, renewal, dropped in rows.sessions:
         session = state.sessions[name] = LockSession(name, ttl_ms, title)
         session.renewal, session.dropped = renewal, dict.fromkeys(dropped)

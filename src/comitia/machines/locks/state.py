@@ -89,6 +89,8 @@ class LockTable:
         self.counters: dict[bytes, int] = {}
         self.expiry_votes: dict[bytes, tuple[int, list[int]]] = {}
         """By session: a configuration, and its replicas that saw the latest renewal run out."""
+        self.users: dict[bytes, list[bytes]] = {}
+        """By session: the restricted users who may change it.  Without an entry, all may."""
         self.floor = 0
         """Every counter continues above this value; 0 unless the state comes from a backup."""
         self.resuming = False
@@ -176,6 +178,7 @@ class LockTable:
         if session is None:
             return False
         self.woken[name] = None
+        self.users.pop(name, None)
         self.expiry_votes.pop(name, None)
         self._remove([session.claims.pop(request) for request in sorted(session.claims)])
         return True

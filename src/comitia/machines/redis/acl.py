@@ -19,6 +19,7 @@ import msgspec
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, text_of
 from comitia.machines.redis.glob import Matcher, matcher
+from comitia.machines.redis.key_access import ACL_LEVEL, BOTH, EITHER, READ, WRITE, key_access
 from comitia.machines.reply import Failure
 
 DEFAULT = b"default"
@@ -51,7 +52,7 @@ def categories_of(command: Command) -> list[str]:
     if "admin" in command.flags:
         names += ["admin", "dangerous"]
     names.append("fast" if "fast" in command.flags else "slow")
-    return list(dict.fromkeys(names))
+    return [name for name in dict.fromkeys(names) if name[0] != "-" and f"-{name}" not in names]
 
 
 def hash_password(password: bytes) -> bytes:
@@ -122,13 +123,45 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True, dict=True):
         patterns = (*self.keys, *self.readable, *self.writable, *self.channels)
         return {pattern: matcher(pattern) for pattern in patterns}
 
-    def runs(self, command: Command) -> bool:
-        """May the user execute `command`, regardless of keys and channels?"""
-        return self.permits(command.name, tuple(categories_of(command)))
+    @cached_property
+    def key_patterns(self) -> Mapping[str, tuple[bytes, ...]]:
+        """The patterns that grant each kind of access; `%R~a` and `%W~a` add up to `~a`."""
+        return {
+            READ: (*self.keys, *self.readable),
+            WRITE: (*self.keys, *self.writable),
+            BOTH: (*self.keys, *sorted({*self.readable} & {*self.writable})),
+            EITHER: (*self.keys, *self.readable, *self.writable),
+        }
 
-    def permits(self, name: str, categories: tuple[str, ...]) -> bool:
-        """May the user execute a command with this name, in these categories?"""
-        return _rules_allow(self.commands, name, categories)
+    @cached_property
+    def _verdicts(self) -> dict[tuple[str, tuple[str, ...]], bool]:
+        return {}  # by a command's name and its declared categories, which differ between levels
+
+    @cached_property
+    def _names_with_argument(self) -> frozenset[bytes]:
+        return frozenset(rule[1:] for rule in self.commands if b"|" in rule[:-1])
+
+    def runs(self, command: Command, args: Sequence[bytes] = ()) -> bool:
+        """May the user execute `command`, regardless of keys and channels?"""
+        if self._names_with_argument and self._with_argument(command.name, args):
+            return self.permits(command.name, tuple(categories_of(command)), args)
+        key = command.name, command.categories
+        if key not in self._verdicts:
+            self._verdicts[key] = self.permits(command.name, tuple(categories_of(command)))
+        return self._verdicts[key]
+
+    def permits(self, name: str, categories: tuple[str, ...], args: Sequence[bytes] = ()) -> bool:
+        """May the user execute a command with this name, in these categories?
+
+        Rules for a first argument, such as `+select|0`, count only if `args` are given.
+        """
+        command = self._with_argument(name, args) or name.lower().encode()
+        return _rules_allow(self.commands, command, categories)
+
+    def _with_argument(self, name: str, args: Sequence[bytes]) -> bytes | None:
+        """Return the command with its first argument, such as `select|0`, if a rule names that."""
+        joined = b"|".join((name.encode(), *args[1:2])).lower()
+        return joined if joined in self._names_with_argument else None
 
     def patterns(self) -> list[bytes]:
         """Return the key patterns in ACL syntax, such as `~cache:*` or `%R~logs:*`."""
@@ -158,8 +191,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 @lru_cache(4096)
-def _rules_allow(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...]) -> bool:
-    command = name.lower().encode()
+def _rules_allow(rules: tuple[bytes, ...], command: bytes, categories: tuple[str, ...]) -> bool:
     fitting = {b"@all", command, command.partition(b"|")[0]}
     fitting |= {b"@" + each.encode() for each in categories}
     return next(rule for rule in reversed(rules) if rule[1:] in fitting)[:1] == b"+"
@@ -197,22 +229,29 @@ class AclDenial(msgspec.Struct, frozen=True):
 _REASONS = ("command", "key", "channel")
 
 
-def check_permission(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
-    """Return why `user` may not execute `command` with these arguments; None if it may."""
+def check_permission(
+    user: AclUser, command: Command, args: Sequence[bytes], level: int = ACL_LEVEL
+) -> AclDenial | None:
+    """Return why `user` may not execute `command` with these arguments; None if it may.
+
+    The state machine passes its feature `level`, so that members of all versions agree.
+    """
     if "no_auth" in command.flags:
         return None
     found = []
     for rules in user.each:
-        if (why := _check_rules(rules, command, args)) is None:
+        if (why := _check_rules(rules, command, args, level)) is None:
             return None
         found.append(why)
     # Of several reasons, return the one that came closest to permission.
     return max(found, key=lambda why: (_REASONS.index(why.reason), why.place))
 
 
-def _check_rules(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
+def _check_rules(
+    user: AclUser, command: Command, args: Sequence[bytes], level: int
+) -> AclDenial | None:
     """Check a command against one set of rules, ignoring selectors; None if it is allowed."""
-    if not user.runs(command):
+    if not user.runs(command, args if level >= ACL_LEVEL else ()):
         return AclDenial("command", command.name.lower().encode())
     name = command.name
     if command.group == "pubsub" and not name.startswith("PUBSUB"):
@@ -225,70 +264,20 @@ def _check_rules(user: AclUser, command: Command, args: Sequence[bytes]) -> AclD
         return next(
             (AclDenial("channel", n, at) for at, n in enumerate(named) if not permits(n)), None
         )
-    everywhere = b"*" in (*user.keys, *user.readable)
-    if command.name in ("SORT", "SORT_RO") and not everywhere:
+    if name in ("SORT", "SORT_RO") and b"*" not in user.key_patterns[READ]:
         # these options read keys that are not known in advance
         for option, pattern in pairwise(args[2:]):
             if option.upper() in (b"BY", b"GET") and b"*" in pattern:
                 return AclDenial("key", pattern)
-    allowed = {
-        READ: (*user.keys, *user.readable),
-        WRITE: (*user.keys, *user.writable),
-        BOTH: user.keys,
-    }
+    if b"*" in user.keys:
+        return None
+    first, others = key_access(command, args, level)
     for position, key in enumerate(command.keys_of(args)):
-        if not _matches(user, allowed[_key_access(command, args, position)], key):
+        access = others if position else first
+        patterns = user.keys if access == BOTH and level < ACL_LEVEL else user.key_patterns[access]
+        if not _matches(user, patterns, key):
             return AclDenial("key", key, position)
     return None
-
-
-READ, WRITE, BOTH = "reads", "writes", "both"
-_WRITE_ONLY = frozenset((
-    "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "PERSIST", "GEOADD", "HSET", "HMSET",
-    "HSETNX", "HDEL", "PFADD", "DEL", "UNLINK", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LSET",
-    "LTRIM", "LINSERT", "LREM", "SADD", "SREM", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE",
-    "ZREMRANGEBYLEX", "ZADD", "ZREM", "XACK", "XCLAIM", "XAUTOCLAIM", "XADD", "XTRIM", "XDEL",
-    "XSETID", "SETNX", "SETEX", "PSETEX", "MSET", "MSETNX", "APPEND", "SETRANGE", "MSETEX", "DELEX",
-    "DELIFEQ", "HSETEX", "HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT", "HPERSIST", "XDELEX",
-    "XACKDEL",
-))  # fmt: skip
-"""Commands that need only write access; all other writing commands also need read access."""
-_ACCESS_BY_KEY = {
-    **dict.fromkeys(
-        [
-            "BITOP",
-            "GEOSEARCHSTORE",
-            "SUNIONSTORE",
-            "SINTERSTORE",
-            "SDIFFSTORE",
-            "ZUNIONSTORE",
-            "ZINTERSTORE",
-            "ZDIFFSTORE",
-            "ZRANGESTORE",
-        ],
-        (WRITE, READ),
-    ),
-    **dict.fromkeys(
-        ["BLMOVE", "BRPOPLPUSH", "RENAME", "RENAMENX", "LMOVE", "RPOPLPUSH", "SMOVE"], (BOTH, WRITE)
-    ),
-    **dict.fromkeys(["COPY", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"], (READ, WRITE)),
-    "PFMERGE": (BOTH, READ),
-}
-"""For commands whose keys differ in access: that to the first key, and that to the others."""
-
-
-def _key_access(command: Command, args: Sequence[bytes], position: int) -> str:
-    """Return the access (READ, WRITE or BOTH) that `command` needs to one of its keys.
-
-    `position` is the index of that key among the command's keys.
-    """
-    if command.name in _ACCESS_BY_KEY:
-        return _ACCESS_BY_KEY[command.name][position > 0]
-    if command.name == "SET":
-        return BOTH if b"GET" in [arg.upper() for arg in args[3:]] else WRITE
-    if not command.writes or command.name == "XREADGROUP":
-        return READ
-    return WRITE if command.name in _WRITE_ONLY else BOTH
 
 
 def may_subscribe(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:

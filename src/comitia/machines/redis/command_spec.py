@@ -1,11 +1,11 @@
 """Command declarations: a command's metadata are declared together with its implementation.
 
     @commands.command("SETNX", 3, "write denyoom fast", keys=(1, 1, 1), since="1.0.0",
-                      group="string", summary="Set a key that does not exist yet")
+                      key_specs="OW insert 1", group="string", summary="Sets a new key")
     def setnx(db, args): ...
 
 Arity errors, COMMAND and its subcommands, the choice between log and read path, the treatment in
-transactions and the manual's list of commands are all derived from these declarations.
+transactions, ACL checks and the manual's list of commands are all derived from these declarations.
 
 **Feature levels.** During an upgrade members of two versions share a log, and a command that only
 one of them knows would make their states differ.  So each command has the `level` of the version
@@ -64,7 +64,7 @@ class Command:
     group: str
     summary: str
     categories: tuple[str, ...] = ()
-    """ACL categories that follow neither from the flags nor from the group."""
+    """ACL categories that follow neither from the flags nor from the group; `-name` drops one."""
     level: int = 0
     """The first feature level that has the command: see the module's docstring."""
     logged: bool = False
@@ -90,6 +90,23 @@ class Command:
     """
     formerly: Mapping[str, Any] = field(default_factory=dict)
     """The attributes, such as `arity`, that had other values before the level `changed`."""
+    key_specs: str = ""
+    """Redis' key specifications, separated by ` + `: each has flags, and then a position.
+
+    The flag `access` needs the right to read; `insert`, `update` and `delete` that to write.
+    `WORD@4` means that the keys follow the keyword WORD, which is searched for from argument 4 on.
+    For several keys, a `:` introduces the last key, the step and the limit.  `#` marks an argument
+    that gives the number of keys, and may be followed by their step.  `?` is an unknown position.
+    """
+    key_flags: Callable[[Sequence[bytes]], str] | None = None
+    """Returns the flags of one call, if the rights that it needs depend on its options."""
+
+    def at(self, level: int) -> Command:
+        """Return this declaration as the release with the feature `level` has it."""
+        if any(level < each.changed and each.formerly for each in self.subcommands.values()):
+            former = {name: each.at(level) for name, each in self.subcommands.items()}
+            return replace(self, subcommands=former)
+        return replace(self, **self.formerly) if level < self.changed else self
 
     @property
     def writes(self) -> bool:
@@ -160,14 +177,18 @@ class CommandTable:
         waits: BlockingSpec | None = None,
         changed: int = 0,
         formerly: Mapping[str, Any] | None = None,
+        key_specs: str = "",
+        key_flags: Callable[[Sequence[bytes]], str] | None = None,
     ) -> Callable[[F], F]:
         """Return a decorator that declares its function as the command `name`; see `Command`."""
+        assert bool(key_specs) == bool(keys[0] or find), f"{name}: keys need key_specs"
 
         def declare(function: F) -> F:
             command = Command(
                 name, arity, tuple(flags.split()), keys, function, since, group, summary,
                 tuple(categories.split()), level, logged, self._local if local is None else local,
                 free, at_once, find, waits, changed=changed, formerly=formerly or {},
+                key_specs=key_specs, key_flags=key_flags,
             )  # fmt: skip
             container, _, sub = name.encode().partition(b"|")
             if sub:
@@ -205,13 +226,11 @@ class CommandTable:
         """Return the commands as the release with the feature `level` declares them."""
         known = CommandTable()
         known._commands = {
-            name: replace(each, **each.formerly) if level < each.changed else each
-            for name, each in self._commands.items()
-            if each.level <= level
+            name: each.at(level) for name, each in self._commands.items() if each.level <= level
         }
         return known
 
-    def help(self, name: str, *, since: str) -> None:
+    def help(self, name: str, *, since: str, categories: str = "") -> None:
         """Declare the subcommand HELP of `name`, which lists the usage of all its subcommands."""
         container = self._commands[name.encode()]
 
@@ -225,7 +244,7 @@ class CommandTable:
 
         self.command(
             f"{name}|HELP", 2, "loading stale", since=since, group=container.group,
-            summary="Prints this help", local=True,
+            summary="Prints this help", local=True, categories=categories,
         )(function)  # fmt: skip
 
     def __iter__(self) -> Iterator[Command]:

@@ -17,6 +17,7 @@ from comitia.machines.contents import USERS, ContentQuery, Contents, single_part
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.acl import AclUser, Users
+from comitia.machines.redis.key_access import ACL_LEVEL
 from comitia.machines.redis.key_listeners import (
     BatchEvents,
     ChangedKeys,
@@ -227,7 +228,7 @@ class Databases:
         before = self.cluster.level
         self.cluster.raise_level(level)
         # Scripts get other globals and commands, whatever this member has run.
-        if any(before < each <= level for each in (3, 5, REDIS_8_LEVEL)):
+        if any(before < each <= level for each in (3, 5, REDIS_8_LEVEL, ACL_LEVEL)):
             self.engine = None
             self.scripts.libraries.unload()
 

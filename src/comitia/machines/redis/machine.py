@@ -382,7 +382,7 @@ class Redis:
 
     def renews(self, command: Sequence[bytes]) -> bool:
         """Return whether `command` only renews a lock session; such commands get priority."""
-        return tuple(command[:2]) == (b"COORDINATION.DO", b"RENEW")
+        return tuple(without_restrictions(command)[:2]) == (b"COORDINATION.DO", b"RENEW")
 
     def frees_space(self, command: Sequence[bytes]) -> bool:
         """See `DeletionClassifier`."""

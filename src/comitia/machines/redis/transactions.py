@@ -78,6 +78,8 @@ def set_user(db: Keyspace, args: Args) -> Reply:
     if known is None:
         known = DEFAULT_USER if args[1] == DEFAULT else AclUser(args[1])
     databases.users = {**databases.users, args[1]: apply_rules(known, args[2:])}
+    if known.everything and not databases.users[args[1]].everything:
+        databases.coordination.demote(args[1])
     return OK
 
 
@@ -90,7 +92,7 @@ def delete_users(db: Keyspace, args: Args) -> Reply:
 
 
 def as_user(db: Keyspace, args: Args) -> Reply:
-    """AS name command ...: an internal prefix that runs a script under the ACL of user `name`."""
+    """AS name command ...: an internal prefix that names the user of a script or lock command."""
     databases = db.databases
     databases.caller = databases.users.get(args[1]) or AclUser(args[1])
     try:

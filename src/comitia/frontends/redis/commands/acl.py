@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.frontends.redis import database_rules
 from comitia.frontends.redis.actions import Action, BackendCommand
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.permissions import AccessControl, check_request
 from comitia.frontends.redis.pipeline_abort import LOADING
+from comitia.frontends.redis.rule_checks import check_names, warn_of_ineffective_rules
 from comitia.machines.redis.acl import (
     CATEGORIES,
     DEFAULT,
@@ -70,8 +70,7 @@ def setuser(connection: ClientState, args: Args) -> Action:
         return Failure("ERR Usernames can't contain spaces or null characters")
     rules = [_with_hashed_password(rule) for rule in join_selectors(args[3:])]
     for rule in rules:
-        for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
-            _check(connection.server.table, access.services, each, rule)
+        check_names(connection.server.table, access.services, rule)
     given = [*access.first_rules(name), *rules]
     known = access.all_users.get(name) or AclUser(name)
     try:
@@ -84,6 +83,7 @@ def setuser(connection: ClientState, args: Args) -> Action:
         kept = user.everything or b"+@" + service.encode() in in_force
         if service.partition(":")[0] in access.services and not kept:
             return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
+    warn_of_ineffective_rules(user, rules, access.services)
     if (user.everything or user.uses("zookeeper")) and connection.server.allows(3):
         for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
             given += [b"$%b:%b" % (hash_password(password), key) for key in keys_of(name, password)]
@@ -95,32 +95,6 @@ def _with_hashed_password(rule: bytes) -> bytes:
     if rule[:1] in (b">", b"<"):
         return (b"#" if rule[:1] == b">" else b"!") + hash_password(rule[1:])
     return rule
-
-
-def _check(table: CommandTable, services: Sequence[str], rule: bytes, said: bytes) -> None:
-    """Raise an error if the ACL `rule` names an unknown command or category.
-
-    The error message quotes `said`, the rule as the client wrote it.
-    """
-    if rule[:1] == b"$":  # see `AclUser.sasl`
-        raise CommandError(
-            Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")
-        )
-    if rule[:1] not in (b"+", b"-") or database_rules.RULE.fullmatch(rule.lower()):
-        return
-    name = rule[1:].lower()
-    known = (
-        name[1:].decode(errors="replace") in (*CATEGORIES, *services, "all")
-        if name[:1] == b"@"
-        else table.get(name) is not None
-    )
-    if not known:
-        raise CommandError(
-            Failure(
-                f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Unknown command or "
-                "category name in ACL"
-            )
-        )
 
 
 @commands.command(
@@ -261,7 +235,7 @@ def log(connection: ClientState, args: Args) -> Action:
     most = integer(args[2]) if len(args) > 2 else 10
     return [
         {
-            b"count": 1,
+            b"count": each.times,
             b"reason": each.reason.encode(),
             b"context": each.context.encode(),
             b"object": each.object,
@@ -269,7 +243,7 @@ def log(connection: ClientState, args: Args) -> Action:
             b"age-seconds": b"%.3f" % (time.monotonic() - each.at_s),
             b"client-info": f"addr={each.client}".encode(),
             b"entry-id": each.id,
-            b"timestamp-created": each.wall_ms,
+            b"timestamp-created": each.first_wall_ms,
             b"timestamp-last-updated": each.wall_ms,
         }
         for each in list(access.refused)[: max(most, 0)]

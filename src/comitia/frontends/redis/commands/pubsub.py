@@ -103,11 +103,13 @@ for _kind, _what in _KINDS.items():
     commands.command(
         f"{_prefix}SUBSCRIBE", -2, "pubsub noscript loading stale", since=_since, group="pubsub",
         keys=(1, -1, 1) if _kind == SHARD else (0, 0, 0), level=1,
+        key_specs="not_key 1:-1,1,0" if _kind == SHARD else "",
         summary=f"Subscribes to {_what}, whichever member messages are sent to",
     )(_subscribe_command(_kind))  # fmt: skip
     commands.command(
         f"{_prefix}UNSUBSCRIBE", -1, "pubsub noscript loading stale", since=_since, group="pubsub",
         keys=(1, -1, 1) if _kind == SHARD else (0, 0, 0),
+        key_specs="not_key 1:-1,1,0" if _kind == SHARD else "",
         summary=f"Ends subscriptions to {_what}: to some, or to all",
     )(_unsubscribe_command(_kind))  # fmt: skip
 
@@ -115,7 +117,7 @@ for _kind, _what in _KINDS.items():
 commands.container(
     "PUBSUB", since="2.8.0", group="pubsub", summary="About subscriptions at all members"
 )
-commands.help("PUBSUB", since="6.2.0")
+commands.help("PUBSUB", since="6.2.0", categories="-pubsub")
 
 
 def _count_subscribers(

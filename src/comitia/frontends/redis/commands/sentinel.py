@@ -56,7 +56,7 @@ def _check_timeout(arg: bytes) -> None:
 
 
 @commands.command(
-    "WAIT", 3, "noscript", since="3.0.0", group="generic", categories="connection",
+    "WAIT", 3, "noscript", since="3.0.0", group="generic", categories="connection -keyspace",
     summary="Tells on how many other members the writes of this connection are: always a quorum",
 )  # fmt: skip
 def wait(connection: ClientState, args: Args) -> Action:
@@ -67,7 +67,7 @@ def wait(connection: ClientState, args: Args) -> Action:
 
 
 @commands.command(
-    "WAITAOF", 4, "noscript", since="7.2.0", group="generic", categories="connection",
+    "WAITAOF", 4, "noscript", since="7.2.0", group="generic", categories="connection -keyspace",
     summary="Tells on how many disks the writes of this connection are: here, and elsewhere",
 )  # fmt: skip
 def waitaof(connection: ClientState, args: Args) -> Action:

@@ -32,7 +32,7 @@ def _describe(command: Command) -> list[Reply]:
         *command.keys,
         _categories(command),
         [],
-        specifications(command.name),
+        specifications(command),
         [_describe(sub) for sub in command.subcommands.values()],
     ]
 
@@ -60,11 +60,11 @@ def command(connection: ClientState, args: Args) -> Action:
     return [_describe(each) for each in connection.server.table]
 
 
-commands.help("COMMAND", since="5.0.0")
+commands.help("COMMAND", since="5.0.0", categories="connection")
 
 
 @commands.command(
-    "COMMAND|COUNT", 2, "loading stale", since="2.8.13", group="server",
+    "COMMAND|COUNT", 2, "loading stale", since="2.8.13", group="server", categories="connection",
     summary="Counts the commands",
 )  # fmt: skip
 def command_count(connection: ClientState, args: Args) -> Action:
@@ -73,7 +73,7 @@ def command_count(connection: ClientState, args: Args) -> Action:
 
 
 @commands.command(
-    "COMMAND|INFO", -2, "loading stale", since="2.8.13", group="server",
+    "COMMAND|INFO", -2, "loading stale", since="2.8.13", group="server", categories="connection",
     summary="Describes some commands, or all",
 )  # fmt: skip
 def command_info(connection: ClientState, args: Args) -> Action:
@@ -85,7 +85,7 @@ def command_info(connection: ClientState, args: Args) -> Action:
 
 
 @commands.command(
-    "COMMAND|DOCS", -2, "loading stale", since="7.0.0", group="server",
+    "COMMAND|DOCS", -2, "loading stale", since="7.0.0", group="server", categories="connection",
     summary="Documents some commands, or all",
 )  # fmt: skip
 def command_docs(connection: ClientState, args: Args) -> Action:
@@ -96,7 +96,7 @@ def command_docs(connection: ClientState, args: Args) -> Action:
 
 
 @commands.command(
-    "COMMAND|LIST", -2, "loading stale", since="7.0.0", group="server",
+    "COMMAND|LIST", -2, "loading stale", since="7.0.0", group="server", categories="connection",
     summary="Names the commands, all or those chosen by category or pattern",
 )  # fmt: skip
 def command_list(connection: ClientState, args: Args) -> Action:
@@ -120,7 +120,7 @@ def command_list(connection: ClientState, args: Args) -> Action:
 
 
 @commands.command(
-    "COMMAND|GETKEYS", -4, "loading stale", since="2.8.13", group="server",
+    "COMMAND|GETKEYS", -4, "loading stale", since="2.8.13", group="server", categories="connection",
     summary="Returns the keys of a command",
 )  # fmt: skip
 def command_getkeys(connection: ClientState, args: Args) -> Action:
@@ -168,10 +168,10 @@ commands.command(
     summary="Refuses: this is no Redis Cluster, any member serves every key",
 )(_no_cluster)  # fmt: skip
 commands.command(
-    "READONLY", 1, "loading stale fast", since="3.0.0", group="cluster",
+    "READONLY", 1, "loading stale fast", since="3.0.0", group="cluster", categories="connection",
     summary="Refuses, as CLUSTER does",
 )(_no_cluster)  # fmt: skip
 commands.command(
-    "READWRITE", 1, "loading stale fast", since="3.0.0", group="cluster",
+    "READWRITE", 1, "loading stale fast", since="3.0.0", group="cluster", categories="connection",
     summary="Refuses, as CLUSTER does",
 )(_no_cluster)  # fmt: skip

@@ -159,8 +159,8 @@ def discard(connection: ClientState, args: Sequence[bytes]) -> Action:
 
 @commands.command(
     "WATCH", -2, "noscript loading stale fast allow_busy", keys=(1, -1, 1), since="2.2.0",
-    group="transactions", summary="Lets the next EXEC fail if one of these keys changes",
-    free=True, at_once=True,
+    group="transactions", free=True, at_once=True, key_specs="RO 1:-1,1,0",
+    summary="Lets the next EXEC fail if one of these keys changes",
 )  # fmt: skip
 def watch(connection: ClientState, args: Sequence[bytes]) -> Action:
     """WATCH key [key ...]"""

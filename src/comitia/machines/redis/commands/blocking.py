@@ -32,10 +32,10 @@ _POPPING = blocking_pop(List, lambda args: args[1:-1], lambda args: parse_timeou
 
 
 @commands.command(
-    "BLPOP", -3, "write blocking", keys=(1, -2, 1), since="2.0.0", group="list",
-    level=1, waits=_POPPING,
+    "BLPOP", -3, "write blocking", keys=(1, -2, 1), since="2.0.0", group="list", level=1,
+    waits=_POPPING, changed=5, formerly={"flags": ("write", "noscript", "blocking")},
+    key_specs="RW access delete 1:-2,1,0",
     summary="Takes the first element of the first list that has any, or waits for one",
-    changed=5, formerly={"flags": ("write", "noscript", "blocking")},
 )  # fmt: skip
 def blpop(db: Keyspace, args: Args) -> Reply:
     """BLPOP key [key ...] timeout"""
@@ -43,10 +43,10 @@ def blpop(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "BRPOP", -3, "write blocking", keys=(1, -2, 1), since="2.0.0", group="list",
-    level=1, waits=_POPPING,
+    "BRPOP", -3, "write blocking", keys=(1, -2, 1), since="2.0.0", group="list", level=1,
+    waits=_POPPING, changed=5, formerly={"flags": ("write", "noscript", "blocking")},
+    key_specs="RW access delete 1:-2,1,0",
     summary="Takes the last element of the first list that has any, or waits for one",
-    changed=5, formerly={"flags": ("write", "noscript", "blocking")},
 )  # fmt: skip
 def brpop(db: Keyspace, args: Args) -> Reply:
     """BRPOP key [key ...] timeout"""
@@ -61,6 +61,7 @@ def _mpop_ms(args: Args) -> int:
 @commands.command(
     "BLMPOP", -5, "write blocking movablekeys", since="7.0.0", group="list", level=1,
     find=keys_after_count(2), waits=blocking_pop(List, keys_after_count(2), _mpop_ms),
+    key_specs="RW access delete 2#",
     summary="Takes elements of the first list that has any, or waits for some",
 )  # fmt: skip
 def blmpop(db: Keyspace, args: Args) -> Reply:
@@ -75,10 +76,11 @@ def _move_ms(args: Args) -> int:
 
 
 @commands.command(
-    "BLMOVE", 6, "write denyoom blocking", keys=(1, 2, 1), since="6.2.0", group="list",
-    level=1, waits=blocking_pop(List, lambda args: args[1:2], _move_ms),
+    "BLMOVE", 6, "write denyoom blocking", keys=(1, 2, 1), since="6.2.0", group="list", level=1,
+    waits=blocking_pop(List, lambda args: args[1:2], _move_ms), changed=5,
+    formerly={"flags": ("write", "denyoom", "noscript", "blocking")},
+    key_specs="RW access delete 1 + RW insert 2",
     summary="Moves an element from one list to another, as LMOVE does, or waits for one",
-    changed=5, formerly={"flags": ("write", "denyoom", "noscript", "blocking")},
 )  # fmt: skip
 def blmove(db: Keyspace, args: Args) -> Reply:
     """BLMOVE source destination LEFT | RIGHT LEFT | RIGHT timeout"""
@@ -87,11 +89,11 @@ def blmove(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "BRPOPLPUSH", 4, "write denyoom blocking", keys=(1, 2, 1), since="2.2.0",
-    group="list", level=1,
+    "BRPOPLPUSH", 4, "write denyoom blocking", keys=(1, 2, 1), since="2.2.0", group="list", level=1,
     waits=blocking_pop(List, lambda args: args[1:2], lambda args: parse_timeout_ms(args[3])),
-    summary="Moves the last element of a list to the left end of another, or waits for one",
     changed=5, formerly={"flags": ("write", "denyoom", "noscript", "blocking")},
+    key_specs="RW access delete 1 + RW insert 2",
+    summary="Moves the last element of a list to the left end of another, or waits for one",
 )  # fmt: skip
 def brpoplpush(db: Keyspace, args: Args) -> Reply:
     """BRPOPLPUSH source destination timeout"""
@@ -113,10 +115,11 @@ _ZPOPPING = blocking_pop(
 
 
 @commands.command(
-    "BZPOPMIN", -3, "write blocking fast", keys=(1, -2, 1), since="5.0.0",
-    group="sorted-set", level=1, waits=_ZPOPPING,
+    "BZPOPMIN", -3, "write blocking fast", keys=(1, -2, 1), since="5.0.0", group="sorted-set",
+    level=1, waits=_ZPOPPING, changed=5,
+    formerly={"flags": ("write", "noscript", "blocking", "fast")},
+    key_specs="RW access delete 1:-2,1,0",
     summary="Removes the lowest member of the first sorted set that has any, or waits for one",
-    changed=5, formerly={"flags": ("write", "noscript", "blocking", "fast")},
 )  # fmt: skip
 def bzpopmin(db: Keyspace, args: Args) -> Reply:
     """BZPOPMIN key [key ...] timeout"""
@@ -124,10 +127,11 @@ def bzpopmin(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "BZPOPMAX", -3, "write blocking fast", keys=(1, -2, 1), since="5.0.0",
-    group="sorted-set", level=1, waits=_ZPOPPING,
+    "BZPOPMAX", -3, "write blocking fast", keys=(1, -2, 1), since="5.0.0", group="sorted-set",
+    level=1, waits=_ZPOPPING, changed=5,
+    formerly={"flags": ("write", "noscript", "blocking", "fast")},
+    key_specs="RW access delete 1:-2,1,0",
     summary="Removes the highest member of the first sorted set that has any, or waits for one",
-    changed=5, formerly={"flags": ("write", "noscript", "blocking", "fast")},
 )  # fmt: skip
 def bzpopmax(db: Keyspace, args: Args) -> Reply:
     """BZPOPMAX key [key ...] timeout"""
@@ -142,6 +146,7 @@ def _zmpop_ms(args: Args) -> int:
 @commands.command(
     "BZMPOP", -5, "write blocking movablekeys", since="7.0.0", group="sorted-set", level=1,
     find=keys_after_count(2), waits=blocking_pop(SortedSet, keys_after_count(2), _zmpop_ms),
+    key_specs="RW access delete 2#",
     summary="Removes members of the first sorted set that has any, or waits for some",
 )  # fmt: skip
 def bzmpop(db: Keyspace, args: Args) -> Reply:

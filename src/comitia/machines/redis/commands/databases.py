@@ -65,6 +65,7 @@ def flushdb(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "MOVE", 3, "write fast", keys=(1, 1, 1), since="1.0.0", group="generic",
+    key_specs="RW access update 1",
     summary="Moves a key to another database, unless it has one of that name",
 )  # fmt: skip
 def move(db: Keyspace, args: Args) -> Reply:

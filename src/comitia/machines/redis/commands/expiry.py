@@ -64,7 +64,7 @@ def _expire(db: Keyspace, args: Args, scale: int, start_ms: int) -> Reply:
 
 @commands.command(
     "EXPIRE", -3, "write fast", keys=(1, 1, 1), since="1.0.0", group="generic",
-    summary="Lets a key live for so many more seconds",
+    key_specs="RW update 1", summary="Lets a key live for so many more seconds",
 )  # fmt: skip
 def expire(db: Keyspace, args: Args) -> Reply:
     """EXPIRE key seconds [NX | XX | GT | LT]"""
@@ -73,7 +73,7 @@ def expire(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PEXPIRE", -3, "write fast", keys=(1, 1, 1), since="2.6.0", group="generic",
-    summary="Lets a key live for so many more milliseconds",
+    key_specs="RW update 1", summary="Lets a key live for so many more milliseconds",
 )  # fmt: skip
 def pexpire(db: Keyspace, args: Args) -> Reply:
     """PEXPIRE key milliseconds [NX | XX | GT | LT]"""
@@ -82,7 +82,7 @@ def pexpire(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "EXPIREAT", -3, "write fast", keys=(1, 1, 1), since="1.2.0", group="generic",
-    summary="Lets a key live until a moment, in seconds since 1970",
+    key_specs="RW update 1", summary="Lets a key live until a moment, in seconds since 1970",
 )  # fmt: skip
 def expireat(db: Keyspace, args: Args) -> Reply:
     """EXPIREAT key unix-time-seconds [NX | XX | GT | LT]"""
@@ -91,7 +91,7 @@ def expireat(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PEXPIREAT", -3, "write fast", keys=(1, 1, 1), since="2.6.0", group="generic",
-    summary="Lets a key live until a moment, in milliseconds since 1970",
+    key_specs="RW update 1", summary="Lets a key live until a moment, in milliseconds since 1970",
 )  # fmt: skip
 def pexpireat(db: Keyspace, args: Args) -> Reply:
     """PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]"""
@@ -100,7 +100,7 @@ def pexpireat(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PERSIST", 2, "write fast", keys=(1, 1, 1), since="2.2.0", group="generic",
-    summary="Takes the deadline of a key away",
+    key_specs="RW update 1", summary="Takes the deadline of a key away",
 )  # fmt: skip
 def persist(db: Keyspace, args: Args) -> Reply:
     """PERSIST key"""
@@ -124,7 +124,7 @@ def _seconds(ms: int) -> int:
 
 @commands.command(
     "TTL", 2, "readonly fast", keys=(1, 1, 1), since="1.0.0", group="generic",
-    summary="Returns how many seconds a key will live on",
+    key_specs="RO access 1", summary="Returns how many seconds a key will live on",
 )  # fmt: skip
 def ttl(db: Keyspace, args: Args) -> Reply:
     """TTL key"""
@@ -133,7 +133,7 @@ def ttl(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PTTL", 2, "readonly fast", keys=(1, 1, 1), since="2.6.0", group="generic",
-    summary="Returns how many milliseconds a key will live on",
+    key_specs="RO access 1", summary="Returns how many milliseconds a key will live on",
 )  # fmt: skip
 def pttl(db: Keyspace, args: Args) -> Reply:
     """PTTL key"""
@@ -142,7 +142,7 @@ def pttl(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "EXPIRETIME", 2, "readonly fast", keys=(1, 1, 1), since="7.0.0", group="generic",
-    summary="Returns the deadline of a key, in seconds since 1970",
+    key_specs="RO access 1", summary="Returns the deadline of a key, in seconds since 1970",
 )  # fmt: skip
 def expiretime(db: Keyspace, args: Args) -> Reply:
     """EXPIRETIME key"""
@@ -151,7 +151,7 @@ def expiretime(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PEXPIRETIME", 2, "readonly fast", keys=(1, 1, 1), since="7.0.0", group="generic",
-    summary="Returns the deadline of a key, in milliseconds since 1970",
+    key_specs="RO access 1", summary="Returns the deadline of a key, in milliseconds since 1970",
 )  # fmt: skip
 def pexpiretime(db: Keyspace, args: Args) -> Reply:
     """PEXPIRETIME key"""
@@ -164,7 +164,7 @@ commands.help("OBJECT", since="6.2.0")
 
 @commands.command(
     "OBJECT|ENCODING", 3, "readonly", keys=(2, 2, 1), since="2.2.3", group="generic",
-    summary="Tells how Redis would store the value",
+    key_specs="RO 2", summary="Tells how Redis would store the value",
 )  # fmt: skip
 def object_encoding(db: Keyspace, args: Args) -> Reply:
     """OBJECT ENCODING key"""
@@ -180,7 +180,7 @@ def object_encoding(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "OBJECT|REFCOUNT", 3, "readonly", keys=(2, 2, 1), since="2.2.3", group="generic",
-    summary="Counts the references to a value: one",
+    key_specs="RO 2", summary="Counts the references to a value: one",
 )  # fmt: skip
 def object_refcount(db: Keyspace, args: Args) -> Reply:
     """OBJECT REFCOUNT key"""
@@ -189,7 +189,7 @@ def object_refcount(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "OBJECT|IDLETIME", 3, "readonly", keys=(2, 2, 1), since="2.2.3", group="generic",
-    summary="Tells how long a key was not used: not recorded here, always 0",
+    key_specs="RO 2", summary="Tells how long a key was not used: not recorded here, always 0",
 )  # fmt: skip
 def object_idletime(db: Keyspace, args: Args) -> Reply:
     """OBJECT IDLETIME key"""
@@ -204,6 +204,7 @@ _NO_FREQUENCY = Failure(
 
 @commands.command(
     "OBJECT|FREQ", 3, "readonly", keys=(2, 2, 1), since="4.0.0", group="generic", level=1,
+    key_specs="RO 2",
     summary="Refuses, as where no LFU policy is set: how often a key is used is not recorded",
 )  # fmt: skip
 def object_freq(db: Keyspace, args: Args) -> Reply:
@@ -216,7 +217,7 @@ commands.help("MEMORY", since="4.0.0")
 
 
 @commands.command(
-    "MEMORY|USAGE", -3, "readonly", keys=(2, 2, 1), since="4.0.0", group="server",
+    "MEMORY|USAGE", -3, "readonly", keys=(2, 2, 1), since="4.0.0", group="server", key_specs="RO 2",
     summary="Estimates the bytes that a key and its value take",
 )  # fmt: skip
 def memory_usage(db: Keyspace, args: Args) -> Reply:

@@ -40,8 +40,8 @@ def _call(db: Keyspace, args: Args, reads: bool) -> Reply:
 
 @commands.command(
     "FCALL", -3, "noscript stale skip_monitor no_mandatory_keys movablekeys", since="7.0.0",
-    group="scripting", summary="Calls a function, on every member", level=1, logged=True,
-    find=keys_after_count(2),
+    group="scripting", level=1, logged=True, find=keys_after_count(2),
+    key_specs="RW access update 2#", summary="Calls a function, on every member",
 )  # fmt: skip
 def fcall(db: Keyspace, args: Args) -> Reply:
     """FCALL function numkeys [key ...] [arg ...]"""
@@ -50,9 +50,8 @@ def fcall(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "FCALL_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
-    since="7.0.0", group="scripting", summary="Calls a function that only reads, on one member",
-    level=1, find=keys_after_count(2),
-    changed=5,
+    since="7.0.0", group="scripting", level=1, find=keys_after_count(2), changed=5,
+    key_specs="RO access 2#", summary="Calls a function that only reads, on one member",
 )  # fmt: skip
 def fcall_ro(db: Keyspace, args: Args) -> Reply:
     """FCALL_RO function numkeys [key ...] [arg ...]"""
@@ -65,6 +64,7 @@ commands.help("FUNCTION", since="7.0.0")
 
 @commands.command(
     "FUNCTION|LOAD", -3, "write denyoom noscript", since="7.0.0", group="scripting", level=1,
+    categories="write", changed=8, formerly={"categories": ()},
     summary="Adds a library of functions; returns its name",
 )  # fmt: skip
 def function_load(db: Keyspace, args: Args) -> Reply:
@@ -77,7 +77,7 @@ def function_load(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "FUNCTION|DELETE", 3, "write noscript", since="7.0.0", group="scripting", level=1,
-    summary="Removes a library",
+    categories="write", changed=8, formerly={"categories": ()}, summary="Removes a library",
 )  # fmt: skip
 def function_delete(db: Keyspace, args: Args) -> Reply:
     """FUNCTION DELETE library"""
@@ -88,7 +88,7 @@ def function_delete(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "FUNCTION|FLUSH", -2, "write noscript", since="7.0.0", group="scripting", level=1,
-    summary="Removes all libraries",
+    categories="write", changed=8, formerly={"categories": ()}, summary="Removes all libraries",
 )  # fmt: skip
 def function_flush(db: Keyspace, args: Args) -> Reply:
     """FUNCTION FLUSH [ASYNC | SYNC]"""
@@ -180,6 +180,7 @@ def function_dump(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "FUNCTION|RESTORE", -3, "write denyoom noscript", since="7.0.0", group="scripting", level=1,
+    categories="write", changed=8, formerly={"categories": ()},
     summary="Adds the libraries that FUNCTION DUMP returned, here or on a Redis server",
 )  # fmt: skip
 def function_restore(db: Keyspace, args: Args) -> Reply:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Sequence
 from fractions import Fraction
+from functools import partial
 from math import sqrt
 from operator import itemgetter
 
@@ -72,7 +73,7 @@ def _format_distance(meters: float) -> bytes:
 
 @commands.command(
     "GEOADD", -5, "write denyoom", keys=(1, 1, 1), since="3.2.0", group="geo", level=1,
-    summary="Adds places to a sorted set, or changes them",
+    key_specs="RW update 1", summary="Adds places to a sorted set, or changes them",
 )  # fmt: skip
 def geoadd(db: Keyspace, args: Args) -> Reply:
     """GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]"""
@@ -101,7 +102,7 @@ def _places(db: Keyspace, args: Args) -> list[Coordinates | None]:
 
 @commands.command(
     "GEOPOS", -2, "readonly", keys=(1, 1, 1), since="3.2.0", group="geo", level=1,
-    summary="Returns the longitude and latitude of members",
+    key_specs="RO access 1", summary="Returns the longitude and latitude of members",
 )  # fmt: skip
 def geopos(db: Keyspace, args: Args) -> Reply:
     """GEOPOS key [member ...]"""
@@ -113,6 +114,7 @@ _ALPHABET = b"0123456789bcdefghjkmnpqrstuvwxyz"
 
 @commands.command(
     "GEOHASH", -2, "readonly", keys=(1, 1, 1), since="3.2.0", group="geo", level=1,
+    key_specs="RO access 1",
     summary="Returns the places of members as geohashes, as other programs know them",
 )  # fmt: skip
 def geohash(db: Keyspace, args: Args) -> Reply:
@@ -130,7 +132,7 @@ def geohash(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "GEODIST", -4, "readonly", keys=(1, 1, 1), since="3.2.0", group="geo", level=1,
-    summary="Returns the distance between two members",
+    key_specs="RO access 1", summary="Returns the distance between two members",
 )  # fmt: skip
 def geodist(db: Keyspace, args: Args) -> Reply:
     """GEODIST key member1 member2 [M | KM | FT | MI]"""
@@ -332,8 +334,17 @@ def _radius_by_member(db: Keyspace, args: Args, *, stores: bool) -> Reply:
     return search.reply()
 
 
-def _with_target(args: Args) -> Args:
+def _with_target(first_option: int, args: Args) -> Args:
     """Return the key arguments of GEORADIUS: the source key, and any STORE or STOREDIST key."""
+    keys, options = [args[1]], iter(args[first_option:])
+    for option in options:  # the only other option with a value is COUNT, which takes a number
+        if option.upper() in (b"STORE", b"STOREDIST"):
+            keys[1:] = itertools.islice(options, 1)
+    return keys
+
+
+def _with_guessed_target(args: Args) -> Args:
+    """Below level 8, scripts take the value of an option for an option, too."""
     targets = [
         key
         for option, key in itertools.pairwise(args)
@@ -344,7 +355,9 @@ def _with_target(args: Args) -> Args:
 
 @commands.command(
     "GEORADIUS", -6, "write denyoom movablekeys", keys=(1, 1, 1), since="3.2.0", group="geo",
-    level=1, find=_with_target, summary="Returns or stores the members around a place",
+    level=1, find=partial(_with_target, 6),
+    key_specs="RO access 1 + OW update STORE@6 + OW update STOREDIST@6", changed=8,
+    formerly={"find": _with_guessed_target}, summary="Returns or stores the members around a place",
 )  # fmt: skip
 def georadius(db: Keyspace, args: Args) -> Reply:
     """GEORADIUS key longitude latitude radius M | KM | FT | MI [option ...]"""
@@ -353,7 +366,7 @@ def georadius(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "GEORADIUS_RO", -6, "readonly", keys=(1, 1, 1), since="3.2.10", group="geo", level=1,
-    summary="Returns the members around a place",
+    key_specs="RO access 1", summary="Returns the members around a place",
 )  # fmt: skip
 def georadius_ro(db: Keyspace, args: Args) -> Reply:
     """GEORADIUS_RO key longitude latitude radius M | KM | FT | MI [option ...]"""
@@ -362,7 +375,9 @@ def georadius_ro(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "GEORADIUSBYMEMBER", -5, "write denyoom movablekeys", keys=(1, 1, 1), since="3.2.0",
-    group="geo", level=1, find=_with_target, summary="Returns or stores the members around one",
+    group="geo", level=1, find=partial(_with_target, 5),
+    key_specs="RO access 1 + OW update STORE@5 + OW update STOREDIST@5", changed=8,
+    formerly={"find": _with_guessed_target}, summary="Returns or stores the members around one",
 )  # fmt: skip
 def georadiusbymember(db: Keyspace, args: Args) -> Reply:
     """GEORADIUSBYMEMBER key member radius M | KM | FT | MI [option ...]"""
@@ -371,7 +386,7 @@ def georadiusbymember(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "GEORADIUSBYMEMBER_RO", -5, "readonly", keys=(1, 1, 1), since="3.2.10", group="geo", level=1,
-    summary="Returns the members around one",
+    key_specs="RO access 1", summary="Returns the members around one",
 )  # fmt: skip
 def georadiusbymember_ro(db: Keyspace, args: Args) -> Reply:
     """GEORADIUSBYMEMBER_RO key member radius M | KM | FT | MI [option ...]"""
@@ -380,7 +395,7 @@ def georadiusbymember_ro(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "GEOSEARCH", -7, "readonly", keys=(1, 1, 1), since="6.2.0", group="geo", level=1,
-    summary="Returns the members in a circle or a box",
+    key_specs="RO access 1", summary="Returns the members in a circle or a box",
 )  # fmt: skip
 def geosearch(db: Keyspace, args: Args) -> Reply:
     """GEOSEARCH key FROMMEMBER member | FROMLONLAT lon lat BYRADIUS r unit | BYBOX w h unit ..."""
@@ -391,6 +406,7 @@ def geosearch(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "GEOSEARCHSTORE", -8, "write denyoom", keys=(1, 2, 1), since="6.2.0", group="geo", level=1,
+    key_specs="OW update 1 + RO access 2",
     summary="Stores the members in a circle or a box in another key; returns how many",
 )  # fmt: skip
 def geosearchstore(db: Keyspace, args: Args) -> Reply:

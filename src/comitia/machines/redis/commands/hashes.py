@@ -46,7 +46,7 @@ def set_fields(db: Keyspace, args: Args, keeps_deadlines: bool = False) -> int:
 
 @commands.command(
     "HSET", -4, "write denyoom fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Sets fields of a hash; returns how many are new",
+    key_specs="RW update 1", summary="Sets fields of a hash; returns how many are new",
 )  # fmt: skip
 def hset(db: Keyspace, args: Args) -> Reply:
     """HSET key field value [field value ...]"""
@@ -55,7 +55,7 @@ def hset(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HMSET", -4, "write denyoom fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Sets fields of a hash, as HSET does; answers OK",
+    key_specs="RW update 1", summary="Sets fields of a hash, as HSET does; answers OK",
 )  # fmt: skip
 def hmset(db: Keyspace, args: Args) -> Reply:
     """HMSET key field value [field value ...]"""
@@ -67,7 +67,7 @@ def hmset(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HSETNX", 4, "write denyoom fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Sets a field that a hash does not have yet",
+    key_specs="RW insert 1", summary="Sets a field that a hash does not have yet",
 )  # fmt: skip
 def hsetnx(db: Keyspace, args: Args) -> Reply:
     """HSETNX key field value"""
@@ -77,7 +77,7 @@ def hsetnx(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HGET", 3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Returns the value of a field",
+    key_specs="RO access 1", summary="Returns the value of a field",
 )  # fmt: skip
 def hget(db: Keyspace, args: Args) -> Reply:
     """HGET key field"""
@@ -89,7 +89,7 @@ def hget(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HMGET", -3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Returns the values of several fields",
+    key_specs="RO access 1", summary="Returns the values of several fields",
 )  # fmt: skip
 def hmget(db: Keyspace, args: Args) -> Reply:
     """HMGET key field [field ...]"""
@@ -99,7 +99,7 @@ def hmget(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HDEL", -3, "write fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Removes fields of a hash; returns how many there were",
+    key_specs="RW delete 1", summary="Removes fields of a hash; returns how many there were",
 )  # fmt: skip
 def hdel(db: Keyspace, args: Args) -> Reply:
     """HDEL key field [field ...]"""
@@ -114,7 +114,7 @@ def hdel(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HEXISTS", 3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Tells whether a hash has a field",
+    key_specs="RO 1", summary="Tells whether a hash has a field",
 )  # fmt: skip
 def hexists(db: Keyspace, args: Args) -> Reply:
     """HEXISTS key field"""
@@ -123,7 +123,7 @@ def hexists(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HLEN", 2, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Counts the fields of a hash",
+    key_specs="RO 1", summary="Counts the fields of a hash",
 )  # fmt: skip
 def hlen(db: Keyspace, args: Args) -> Reply:
     """HLEN key"""
@@ -133,7 +133,7 @@ def hlen(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HSTRLEN", 3, "readonly fast", keys=(1, 1, 1), since="3.2.0", group="hash", level=1,
-    summary="Returns the length of a field's value, in bytes",
+    key_specs="RO 1", summary="Returns the length of a field's value, in bytes",
 )  # fmt: skip
 def hstrlen(db: Keyspace, args: Args) -> Reply:
     """HSTRLEN key field"""
@@ -143,7 +143,7 @@ def hstrlen(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HGETALL", 2, "readonly", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Returns all fields of a hash with their values",
+    key_specs="RO access 1", summary="Returns all fields of a hash with their values",
 )  # fmt: skip
 def hgetall(db: Keyspace, args: Args) -> Reply:
     """HGETALL key"""
@@ -153,7 +153,7 @@ def hgetall(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HKEYS", 2, "readonly", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Returns all fields of a hash",
+    key_specs="RO access 1", summary="Returns all fields of a hash",
 )  # fmt: skip
 def hkeys(db: Keyspace, args: Args) -> Reply:
     """HKEYS key"""
@@ -163,7 +163,7 @@ def hkeys(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HVALS", 2, "readonly", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Returns the values of all fields of a hash",
+    key_specs="RO access 1", summary="Returns the values of all fields of a hash",
 )  # fmt: skip
 def hvals(db: Keyspace, args: Args) -> Reply:
     """HVALS key"""
@@ -173,7 +173,7 @@ def hvals(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HINCRBY", 4, "write denyoom fast", keys=(1, 1, 1), since="2.0.0", group="hash", level=1,
-    summary="Adds to the integer in a field",
+    key_specs="RW access update 1", summary="Adds to the integer in a field",
 )  # fmt: skip
 def hincrby(db: Keyspace, args: Args) -> Reply:
     """HINCRBY key field increment"""
@@ -189,7 +189,7 @@ def hincrby(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HINCRBYFLOAT", 4, "write denyoom fast", keys=(1, 1, 1), since="2.6.0", group="hash", level=1,
-    summary="Adds to the decimal number in a field",
+    key_specs="RW access update 1", summary="Adds to the decimal number in a field",
 )  # fmt: skip
 def hincrbyfloat(db: Keyspace, args: Args) -> Reply:
     """HINCRBYFLOAT key field increment"""
@@ -203,7 +203,7 @@ def hincrbyfloat(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "HRANDFIELD", -2, "readonly", keys=(1, 1, 1), since="6.2.0", group="hash", level=1,
-    summary="Returns some fields, picked as if by chance",
+    key_specs="RO access 1", summary="Returns some fields, picked as if by chance",
 )  # fmt: skip
 def hrandfield(db: Keyspace, args: Args) -> Reply:
     """HRANDFIELD key [count [WITHVALUES]]"""
@@ -219,8 +219,9 @@ def hrandfield(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "HSCAN", -3, "readonly", keys=(1, 1, 1), since="2.8.0", group="hash", level=1,
-    changed=5, summary="Returns some fields with their values, and the cursor to go on with",
+    "HSCAN", -3, "readonly", keys=(1, 1, 1), since="2.8.0", group="hash", level=1, changed=5,
+    key_specs="RO access 1",
+    summary="Returns some fields with their values, and the cursor to go on with",
 )  # fmt: skip
 def hscan(db: Keyspace, args: Args) -> Reply:
     """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]"""

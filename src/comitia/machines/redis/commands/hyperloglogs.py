@@ -43,6 +43,7 @@ def _sketch(db: Keyspace, key: bytes) -> DenseRegisters | SparseRegisters | None
 
 @commands.command(
     "PFADD", -2, "write denyoom fast", keys=(1, 1, 1), since="2.8.9", group="hyperloglog", level=1,
+    key_specs="RW insert 1",
     summary="Adds elements to a HyperLogLog; tells whether its estimate may have changed",
 )  # fmt: skip
 def pfadd(db: Keyspace, args: Args) -> Reply:
@@ -68,6 +69,7 @@ def _union(sketches: Sequence[DenseRegisters | SparseRegisters | None]) -> bytes
 
 @commands.command(
     "PFCOUNT", -2, "readonly", keys=(1, -1, 1), since="2.8.9", group="hyperloglog", level=1,
+    key_specs="RW access 1:-1,1,0",
     summary="Estimates how many different elements were added to one or several HyperLogLogs",
 )  # fmt: skip
 def pfcount(db: Keyspace, args: Args) -> Reply:
@@ -77,7 +79,7 @@ def pfcount(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PFMERGE", -2, "write denyoom", keys=(1, -1, 1), since="2.8.9", group="hyperloglog", level=1,
-    summary="Adds HyperLogLogs to another one",
+    key_specs="RW access insert 1 + RO access 2:-1,1,0", summary="Adds HyperLogLogs to another one",
 )  # fmt: skip
 def pfmerge(db: Keyspace, args: Args) -> Reply:
     """PFMERGE destkey [sourcekey ...]"""
@@ -96,7 +98,7 @@ def pfmerge(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "PFDEBUG", 3, "write denyoom admin", keys=(2, 2, 1), since="2.8.9", group="hyperloglog",
-    level=1, summary="Shows the registers of a HyperLogLog",
+    level=1, key_specs="RW access 2", summary="Shows the registers of a HyperLogLog",
 )  # fmt: skip
 def pfdebug(db: Keyspace, args: Args) -> Reply:
     """PFDEBUG GETREG | ENCODING | TODENSE key"""

@@ -28,7 +28,7 @@ def _remove(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "DEL", -2, "write", keys=(1, -1, 1), since="1.0.0", group="generic",
-    summary="Removes keys; returns how many there were",
+    key_specs="RM delete 1:-1,1,0", summary="Removes keys; returns how many there were",
 )  # fmt: skip
 def del_(db: Keyspace, args: Args) -> Reply:
     """DEL key [key ...]"""
@@ -37,7 +37,7 @@ def del_(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "UNLINK", -2, "write fast", keys=(1, -1, 1), since="4.0.0", group="generic",
-    summary="Removes keys, as DEL does",
+    key_specs="RM delete 1:-1,1,0", summary="Removes keys, as DEL does",
 )  # fmt: skip
 def unlink(db: Keyspace, args: Args) -> Reply:
     """UNLINK key [key ...]"""
@@ -50,7 +50,7 @@ def _count(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "EXISTS", -2, "readonly fast", keys=(1, -1, 1), since="1.0.0", group="generic",
-    summary="Counts the keys that exist, each as often as it is named",
+    key_specs="RO 1:-1,1,0", summary="Counts the keys that exist, each as often as it is named",
 )  # fmt: skip
 def exists(db: Keyspace, args: Args) -> Reply:
     """EXISTS key [key ...]"""
@@ -59,6 +59,7 @@ def exists(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "TOUCH", -2, "readonly fast", keys=(1, -1, 1), since="3.2.1", group="generic",
+    key_specs="RO 1:-1,1,0",
     summary="Counts the keys that exist, as EXISTS does; for `maxmemory`, both use them",
 )  # fmt: skip
 def touch(db: Keyspace, args: Args) -> Reply:
@@ -67,7 +68,7 @@ def touch(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "TYPE", 2, "readonly fast", keys=(1, 1, 1), since="1.0.0", group="generic",
+    "TYPE", 2, "readonly fast", keys=(1, 1, 1), since="1.0.0", group="generic", key_specs="RO 1",
     summary="Tells the type of the value at a key",
 )  # fmt: skip
 def type_(db: Keyspace, args: Args) -> Reply:
@@ -87,6 +88,7 @@ def put_with_deadline(db: Keyspace, key: bytes, value: Value, deadline_ms: int |
 
 @commands.command(
     "RENAME", 3, "write", keys=(1, 2, 1), since="1.0.0", group="generic",
+    key_specs="RW access delete 1 + OW update 2",
     summary="Gives a key another name, over whatever had it",
 )  # fmt: skip
 def rename(db: Keyspace, args: Args) -> Reply:
@@ -103,7 +105,7 @@ def rename(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "RENAMENX", 3, "write fast", keys=(1, 2, 1), since="1.0.0", group="generic",
-    summary="Gives a key a name that nothing has yet",
+    key_specs="RW access delete 1 + OW insert 2", summary="Gives a key a name that nothing has yet",
 )  # fmt: skip
 def renamenx(db: Keyspace, args: Args) -> Reply:
     """RENAMENX key newkey"""
@@ -117,6 +119,7 @@ def renamenx(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "COPY", -3, "write denyoom", keys=(1, 2, 1), since="6.2.0", group="generic",
+    key_specs="RO access 1 + OW update 2",
     summary="Copies the value and the deadline of a key to another",
 )  # fmt: skip
 def copy(db: Keyspace, args: Args) -> Reply:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from comitia.machines.redis.arguments import positive
 from comitia.machines.redis.blocking import BlockingSpec, parse_timeout_ms
 from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.key_access import ACL_LEVEL
 from comitia.machines.redis.key_listeners import session_key
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.reply import NULL_ARRAY, Reply
@@ -42,7 +43,10 @@ def do(db: Keyspace, args: Args) -> Reply:
     Pass a write command to the state machine of sessions and locks.
     """
     databases = db.databases
-    return databases.coordination.apply([args[1:]], databases.cluster.time_ms, databases.origin)[0]
+    locks, cluster, caller = databases.coordination, databases.cluster, databases.caller
+    if cluster.level < ACL_LEVEL or not locks.timed:  # under PBFT, sessions belong to keys
+        return locks.apply([args[1:]], cluster.time_ms, databases.origin)[0]
+    return locks.apply_as(None if caller is None else caller.name, args[1:], cluster.time_ms)
 
 
 @commands.command(

@@ -26,8 +26,8 @@ def publish(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SPUBLISH", 3, "pubsub loading stale fast", keys=(1, 1, 1), since="7.0.0", group="pubsub",
-    summary="Sends a message to all who subscribe to a channel by SSUBSCRIBE", level=1,
-    logged=True,
+    level=1, logged=True, key_specs="not_key 1",
+    summary="Sends a message to all who subscribe to a channel by SSUBSCRIBE",
 )  # fmt: skip
 def spublish(db: Keyspace, args: Args) -> Reply:
     """SPUBLISH shardchannel message"""

@@ -74,8 +74,8 @@ def _unknown(args: Args) -> Reply:
 
 @commands.command(
     "EVAL", -3, "noscript stale skip_monitor no_mandatory_keys movablekeys", since="2.6.0",
-    group="scripting", summary="Runs a script in Lua, on every member", level=1,
-    logged=True, find=keys_after_count(2),
+    group="scripting", level=1, logged=True, find=keys_after_count(2),
+    key_specs="RW access update 2#", summary="Runs a script in Lua, on every member",
 )  # fmt: skip
 def eval_(db: Keyspace, args: Args) -> Reply:
     """EVAL script numkeys [key ...] [arg ...]"""
@@ -87,8 +87,8 @@ def eval_(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "EVALSHA", -3, "noscript stale skip_monitor no_mandatory_keys movablekeys", since="2.6.0",
-    group="scripting", summary="Runs a script that members know, by its SHA-1", level=1,
-    logged=True, find=keys_after_count(2),
+    group="scripting", level=1, logged=True, find=keys_after_count(2),
+    key_specs="RW access update 2#", summary="Runs a script that members know, by its SHA-1",
 )  # fmt: skip
 def evalsha(db: Keyspace, args: Args) -> Reply:
     """EVALSHA sha1 numkeys [key ...] [arg ...]"""
@@ -99,9 +99,8 @@ def evalsha(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "EVAL_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
-    since="7.0.0", group="scripting", summary="Runs a script that only reads, on one member",
-    find=keys_after_count(2), level=1,
-    changed=5,
+    since="7.0.0", group="scripting", find=keys_after_count(2), level=1, changed=5,
+    key_specs="RO access 2#", summary="Runs a script that only reads, on one member",
 )  # fmt: skip
 def eval_ro(db: Keyspace, args: Args) -> Reply:
     """EVAL_RO script numkeys [key ...] [arg ...]"""
@@ -110,9 +109,8 @@ def eval_ro(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "EVALSHA_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
-    since="7.0.0", group="scripting", summary="Runs a script that only reads, by its SHA-1",
-    find=keys_after_count(2), level=1,
-    changed=5,
+    since="7.0.0", group="scripting", find=keys_after_count(2), level=1, changed=5,
+    key_specs="RO access 2#", summary="Runs a script that only reads, by its SHA-1",
 )  # fmt: skip
 def evalsha_ro(db: Keyspace, args: Args) -> Reply:
     """EVALSHA_RO sha1 numkeys [key ...] [arg ...]"""

@@ -23,7 +23,7 @@ _NO_LIMIT = Failure("ERR LIMIT can't be negative")
 
 @commands.command(
     "SADD", -3, "write denyoom fast", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
-    summary="Adds members to a set; returns how many are new",
+    key_specs="RW insert 1", summary="Adds members to a set; returns how many are new",
 )  # fmt: skip
 def sadd(db: Keyspace, args: Args) -> Reply:
     """SADD key member [member ...]"""
@@ -38,7 +38,7 @@ def sadd(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SREM", -3, "write fast", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
-    summary="Removes members of a set; returns how many there were",
+    key_specs="RW delete 1", summary="Removes members of a set; returns how many there were",
 )  # fmt: skip
 def srem(db: Keyspace, args: Args) -> Reply:
     """SREM key member [member ...]"""
@@ -53,7 +53,7 @@ def srem(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SMOVE", 4, "write fast", keys=(1, 2, 1), since="1.0.0", group="set", level=1,
-    summary="Moves a member from one set to another",
+    key_specs="RW access delete 1 + RW insert 2", summary="Moves a member from one set to another",
 )  # fmt: skip
 def smove(db: Keyspace, args: Args) -> Reply:
     """SMOVE source destination member"""
@@ -73,7 +73,7 @@ def smove(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SCARD", 2, "readonly fast", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
-    summary="Counts the members of a set",
+    key_specs="RO 1", summary="Counts the members of a set",
 )  # fmt: skip
 def scard(db: Keyspace, args: Args) -> Reply:
     """SCARD key"""
@@ -82,7 +82,7 @@ def scard(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SISMEMBER", 3, "readonly fast", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
-    summary="Tells whether a set has a member",
+    key_specs="RO 1", summary="Tells whether a set has a member",
 )  # fmt: skip
 def sismember(db: Keyspace, args: Args) -> Reply:
     """SISMEMBER key member"""
@@ -92,7 +92,7 @@ def sismember(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SMISMEMBER", -3, "readonly fast", keys=(1, 1, 1), since="6.2.0", group="set", level=1,
-    summary="Tells of several members whether a set has them",
+    key_specs="RO access 1", summary="Tells of several members whether a set has them",
 )  # fmt: skip
 def smismember(db: Keyspace, args: Args) -> Reply:
     """SMISMEMBER key member [member ...]"""
@@ -102,7 +102,7 @@ def smismember(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SMEMBERS", 2, "readonly", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
-    summary="Returns all members of a set",
+    key_specs="RO access 1", summary="Returns all members of a set",
 )  # fmt: skip
 def smembers(db: Keyspace, args: Args) -> Reply:
     """SMEMBERS key"""
@@ -112,6 +112,7 @@ def smembers(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SPOP", -2, "write fast", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
+    key_specs="RW access delete 1",
     summary="Removes some members, picked as if by chance, and returns them",
 )  # fmt: skip
 def spop(db: Keyspace, args: Args) -> Reply:
@@ -140,7 +141,7 @@ def spop(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SRANDMEMBER", -2, "readonly", keys=(1, 1, 1), since="1.0.0", group="set", level=1,
-    summary="Returns some members, picked as if by chance",
+    key_specs="RO access 1", summary="Returns some members, picked as if by chance",
 )  # fmt: skip
 def srandmember(db: Keyspace, args: Args) -> Reply:
     """SRANDMEMBER key [count]"""
@@ -160,7 +161,7 @@ def srandmember(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SSCAN", -3, "readonly", keys=(1, 1, 1), since="2.8.0", group="set", level=1,
-    summary="Returns some members, and the cursor to go on with",
+    key_specs="RO access 1", summary="Returns some members, and the cursor to go on with",
 )  # fmt: skip
 def sscan(db: Keyspace, args: Args) -> Reply:
     """SSCAN key cursor [MATCH pattern] [COUNT count]"""
@@ -222,7 +223,7 @@ def _store(db: Keyspace, args: Args, combine: Callable[[Sequence[Set]], Set]) ->
 
 @commands.command(
     "SUNION", -2, "readonly", keys=(1, -1, 1), since="1.0.0", group="set", level=1,
-    summary="Returns the members that any of several sets has",
+    key_specs="RO access 1:-1,1,0", summary="Returns the members that any of several sets has",
 )  # fmt: skip
 def sunion(db: Keyspace, args: Args) -> Reply:
     """SUNION key [key ...]"""
@@ -231,7 +232,7 @@ def sunion(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SINTER", -2, "readonly", keys=(1, -1, 1), since="1.0.0", group="set", level=1,
-    summary="Returns the members that all of several sets have",
+    key_specs="RO access 1:-1,1,0", summary="Returns the members that all of several sets have",
 )  # fmt: skip
 def sinter(db: Keyspace, args: Args) -> Reply:
     """SINTER key [key ...]"""
@@ -240,6 +241,7 @@ def sinter(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SDIFF", -2, "readonly", keys=(1, -1, 1), since="1.0.0", group="set", level=1,
+    key_specs="RO access 1:-1,1,0",
     summary="Returns the members that the first of several sets has, and no other",
 )  # fmt: skip
 def sdiff(db: Keyspace, args: Args) -> Reply:
@@ -249,6 +251,7 @@ def sdiff(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SUNIONSTORE", -3, "write denyoom", keys=(1, -1, 1), since="1.0.0", group="set", level=1,
+    key_specs="OW update 1 + RO access 2:-1,1,0",
     summary="Stores the members that any of several sets has; returns how many",
 )  # fmt: skip
 def sunionstore(db: Keyspace, args: Args) -> Reply:
@@ -258,6 +261,7 @@ def sunionstore(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SINTERSTORE", -3, "write denyoom", keys=(1, -1, 1), since="1.0.0", group="set", level=1,
+    key_specs="RW update 1 + RO access 2:-1,1,0",
     summary="Stores the members that all of several sets have; returns how many",
 )  # fmt: skip
 def sinterstore(db: Keyspace, args: Args) -> Reply:
@@ -267,6 +271,7 @@ def sinterstore(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SDIFFSTORE", -3, "write denyoom", keys=(1, -1, 1), since="1.0.0", group="set", level=1,
+    key_specs="OW update 1 + RO access 2:-1,1,0",
     summary="Stores the members that the first of several sets has, and no other; returns how many",
 )  # fmt: skip
 def sdiffstore(db: Keyspace, args: Args) -> Reply:
@@ -276,7 +281,7 @@ def sdiffstore(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SINTERCARD", -3, "readonly movablekeys", since="7.0.0", group="set", level=1,
-    find=keys_after_count(1),
+    find=keys_after_count(1), key_specs="RO access 1#",
     summary="Counts the members that all of several sets have",
 )  # fmt: skip
 def sintercard(db: Keyspace, args: Args) -> Reply:

@@ -25,6 +25,7 @@ commands = CommandTable()
 Args = Sequence[bytes]
 
 _LONGEST_OPTION = 3  # LIMIT offset count
+_AS_AT_LEVEL_7 = {"categories": ("set", "sortedset", "list", "dangerous")}
 
 _NO_NUMBERS = Failure("ERR One or more scores can't be converted into double")
 
@@ -140,13 +141,26 @@ class SortOptions:
 
 def _with_target(args: Args) -> Args:
     """Return the key arguments of a SORT command: the source key, and any STORE key."""
+    if b"STORE" not in map(bytes.upper, args):
+        return args[1:2]
+    try:
+        target = SortOptions(args[2:], stores=True).target
+    except CommandError:  # the command will store nothing
+        target = None
+    return args[1:2] if target is None else [args[1], target]
+
+
+def _with_guessed_target(args: Args) -> Args:
+    """Below level 8, scripts take the value of an option for an option, too."""
     targets = [key for option, key in itertools.pairwise(args) if option.upper() == b"STORE"]
     return [args[1], *targets[-1:]]
 
 
 @commands.command(
     "SORT", -2, "write denyoom movablekeys", keys=(1, 1, 1), since="1.0.0", group="generic",
-    categories="set sortedset list dangerous", level=1, find=_with_target,
+    categories="set sortedset list dangerous -keyspace", level=1, find=_with_target,
+    key_specs="RO access 1 + RO access ? + OW update ?", changed=8,
+    formerly=_AS_AT_LEVEL_7 | {"find": _with_guessed_target},
     summary="Returns or stores the elements of a list, a set or a sorted set in order",
 )  # fmt: skip
 def sort(db: Keyspace, args: Args) -> Reply:
@@ -166,7 +180,8 @@ def sort(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SORT_RO", -2, "readonly movablekeys", keys=(1, 1, 1), since="7.0.0", group="generic",
-    categories="set sortedset list dangerous", level=1, find=lambda args: args[1:2],
+    categories="set sortedset list dangerous -keyspace", level=1, find=lambda args: args[1:2],
+    key_specs="RO access 1 + RO access ?", changed=8, formerly=_AS_AT_LEVEL_7,
     summary="Returns the elements of a list, a set or a sorted set in order",
 )  # fmt: skip
 def sort_ro(db: Keyspace, args: Args) -> Reply:

@@ -179,7 +179,7 @@ _sources: FindKeys = keys_after_count(1)
 
 @commands.command(
     "ZUNION", -3, "readonly movablekeys", since="6.2.0", group="sorted-set", level=1, find=_sources,
-    summary="Returns the members that any of several sets has",
+    key_specs="RO access 1#", summary="Returns the members that any of several sets has",
 )  # fmt: skip
 def zunion(db: Keyspace, args: Args) -> Reply:
     """ZUNION numkeys key [key ...] [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"""
@@ -188,7 +188,7 @@ def zunion(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZINTER", -3, "readonly movablekeys", since="6.2.0", group="sorted-set", level=1, find=_sources,
-    summary="Returns the members that all of several sets have",
+    key_specs="RO access 1#", summary="Returns the members that all of several sets have",
 )  # fmt: skip
 def zinter(db: Keyspace, args: Args) -> Reply:
     """ZINTER numkeys key [key ...] [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"""
@@ -197,6 +197,7 @@ def zinter(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZDIFF", -3, "readonly movablekeys", since="6.2.0", group="sorted-set", level=1, find=_sources,
+    key_specs="RO access 1#",
     summary="Returns the members that the first of several sets has, and no other",
 )  # fmt: skip
 def zdiff(db: Keyspace, args: Args) -> Reply:
@@ -206,7 +207,8 @@ def zdiff(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZINTERCARD", -3, "readonly movablekeys", since="7.0.0", group="sorted-set", level=1,
-    find=_sources, summary="Counts the members that all of several sets have",
+    find=_sources, key_specs="RO access 1#",
+    summary="Counts the members that all of several sets have",
 )  # fmt: skip
 def zintercard(db: Keyspace, args: Args) -> Reply:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]"""
@@ -216,7 +218,7 @@ def zintercard(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZUNIONSTORE", -4, "write denyoom movablekeys", keys=(1, 1, 1), since="2.0.0",
-    group="sorted-set", level=1, find=_with_target,
+    group="sorted-set", level=1, find=_with_target, key_specs="OW update 1 + RO access 2#",
     summary="Stores the members that any of several sets has; returns how many",
 )  # fmt: skip
 def zunionstore(db: Keyspace, args: Args) -> Reply:
@@ -226,7 +228,7 @@ def zunionstore(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZINTERSTORE", -4, "write denyoom movablekeys", keys=(1, 1, 1), since="2.0.0",
-    group="sorted-set", level=1, find=_with_target,
+    group="sorted-set", level=1, find=_with_target, key_specs="OW update 1 + RO access 2#",
     summary="Stores the members that all of several sets have; returns how many",
 )  # fmt: skip
 def zinterstore(db: Keyspace, args: Args) -> Reply:
@@ -236,7 +238,7 @@ def zinterstore(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZDIFFSTORE", -4, "write denyoom movablekeys", keys=(1, 1, 1), since="6.2.0",
-    group="sorted-set", level=1, find=_with_target,
+    group="sorted-set", level=1, find=_with_target, key_specs="OW update 1 + RO access 2#",
     summary="Stores the members that the first of several sets has, and no other; returns how many",
 )  # fmt: skip
 def zdiffstore(db: Keyspace, args: Args) -> Reply:

@@ -72,7 +72,7 @@ def _add(db: Keyspace, args: Args, *, increment: bool = False) -> Reply:
 
 @commands.command(
     "ZADD", -4, "write denyoom fast", keys=(1, 1, 1), since="1.2.0", group="sorted-set", level=1,
-    summary="Adds members to a sorted set, or changes their scores",
+    key_specs="RW update 1", summary="Adds members to a sorted set, or changes their scores",
 )  # fmt: skip
 def zadd(db: Keyspace, args: Args) -> Reply:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]"""
@@ -81,7 +81,7 @@ def zadd(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZINCRBY", 4, "write denyoom fast", keys=(1, 1, 1), since="1.2.0", group="sorted-set", level=1,
-    summary="Adds to the score of a member",
+    key_specs="RW access update 1", summary="Adds to the score of a member",
 )  # fmt: skip
 def zincrby(db: Keyspace, args: Args) -> Reply:
     """ZINCRBY key increment member"""
@@ -90,7 +90,7 @@ def zincrby(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZREM", -3, "write fast", keys=(1, 1, 1), since="1.2.0", group="sorted-set", level=1,
-    summary="Removes members of a sorted set; returns how many there were",
+    key_specs="RW delete 1", summary="Removes members of a sorted set; returns how many there were",
 )  # fmt: skip
 def zrem(db: Keyspace, args: Args) -> Reply:
     """ZREM key member [member ...]"""
@@ -105,7 +105,7 @@ def zrem(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZCARD", 2, "readonly fast", keys=(1, 1, 1), since="1.2.0", group="sorted-set", level=1,
-    summary="Counts the members of a sorted set",
+    key_specs="RO 1", summary="Counts the members of a sorted set",
 )  # fmt: skip
 def zcard(db: Keyspace, args: Args) -> Reply:
     """ZCARD key"""
@@ -114,7 +114,7 @@ def zcard(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZSCORE", 3, "readonly fast", keys=(1, 1, 1), since="1.2.0", group="sorted-set", level=1,
-    summary="Returns the score of a member",
+    key_specs="RO access 1", summary="Returns the score of a member",
 )  # fmt: skip
 def zscore(db: Keyspace, args: Args) -> Reply:
     """ZSCORE key member"""
@@ -124,7 +124,7 @@ def zscore(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZMSCORE", -3, "readonly fast", keys=(1, 1, 1), since="6.2.0", group="sorted-set", level=1,
-    summary="Returns the scores of several members",
+    key_specs="RO access 1", summary="Returns the scores of several members",
 )  # fmt: skip
 def zmscore(db: Keyspace, args: Args) -> Reply:
     """ZMSCORE key member [member ...]"""
@@ -150,7 +150,8 @@ def _rank(db: Keyspace, args: Args, backwards: bool) -> Reply:
 
 @commands.command(
     "ZRANK", -3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="sorted-set", level=1,
-    changed=5, formerly={"arity": 3}, summary="Counts the members before one",
+    changed=5, formerly={"arity": 3}, key_specs="RO access 1",
+    summary="Counts the members before one",
 )  # fmt: skip
 def zrank(db: Keyspace, args: Args) -> Reply:
     """ZRANK key member [WITHSCORE]"""
@@ -159,7 +160,8 @@ def zrank(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZREVRANK", -3, "readonly fast", keys=(1, 1, 1), since="2.0.0", group="sorted-set", level=1,
-    changed=5, formerly={"arity": 3}, summary="Counts the members behind one",
+    changed=5, formerly={"arity": 3}, key_specs="RO access 1",
+    summary="Counts the members behind one",
 )  # fmt: skip
 def zrevrank(db: Keyspace, args: Args) -> Reply:
     """ZREVRANK key member [WITHSCORE]"""
@@ -192,6 +194,7 @@ def _pop(db: Keyspace, args: Args, *, highest: bool) -> Reply:
 
 @commands.command(
     "ZPOPMIN", -2, "write fast", keys=(1, 1, 1), since="5.0.0", group="sorted-set", level=1,
+    key_specs="RW access delete 1",
     summary="Removes the members with the lowest scores, and returns them",
 )  # fmt: skip
 def zpopmin(db: Keyspace, args: Args) -> Reply:
@@ -201,6 +204,7 @@ def zpopmin(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "ZPOPMAX", -2, "write fast", keys=(1, 1, 1), since="5.0.0", group="sorted-set", level=1,
+    key_specs="RW access delete 1",
     summary="Removes the members with the highest scores, and returns them",
 )  # fmt: skip
 def zpopmax(db: Keyspace, args: Args) -> Reply:
@@ -214,7 +218,7 @@ _NO_COUNT = Failure("ERR count should be greater than 0")
 
 @commands.command(
     "ZMPOP", -4, "write movablekeys", since="7.0.0", group="sorted-set", level=1,
-    find=keys_after_count(1),
+    find=keys_after_count(1), key_specs="RW access delete 1#",
     summary="Removes the lowest or highest members of the first sorted set that has any",
 )  # fmt: skip
 def zmpop(db: Keyspace, args: Args) -> Reply:
@@ -252,7 +256,7 @@ def pop_first(db: Keyspace, keys: Args, highest: bool, count: int) -> Reply:
 
 @commands.command(
     "ZRANDMEMBER", -2, "readonly", keys=(1, 1, 1), since="6.2.0", group="sorted-set", level=1,
-    summary="Returns some members, picked as if by chance",
+    key_specs="RO access 1", summary="Returns some members, picked as if by chance",
 )  # fmt: skip
 def zrandmember(db: Keyspace, args: Args) -> Reply:
     """ZRANDMEMBER key [count [WITHSCORES]]"""
@@ -282,6 +286,7 @@ def _written(score: float, *, small: bool) -> bytes:
 
 @commands.command(
     "ZSCAN", -3, "readonly", keys=(1, 1, 1), since="2.8.0", group="sorted-set", level=1,
+    key_specs="RO access 1",
     summary="Returns some members with their scores, and the cursor to go on with",
 )  # fmt: skip
 def zscan(db: Keyspace, args: Args) -> Reply:

@@ -64,6 +64,7 @@ def _delete(db: Keyspace, key: bytes, group: bytes | None, options: Args) -> Rep
 
 @commands.command(
     "XDELEX", -5, "write fast", keys=(1, 1, 1), since="8.2.0", group="stream", level=5,
+    key_specs="RW delete 1",
     summary="Removes entries of a stream, with regard to the groups that refer to them",
 )  # fmt: skip
 def xdelex(db: Keyspace, args: Args) -> Reply:
@@ -73,7 +74,7 @@ def xdelex(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XACKDEL", -6, "write fast", keys=(1, 1, 1), since="8.2.0", group="stream", level=5,
-    summary="Acknowledges entries, and removes them as XDELEX does",
+    key_specs="RW update delete 1", summary="Acknowledges entries, and removes them as XDELEX does",
 )  # fmt: skip
 def xackdel(db: Keyspace, args: Args) -> Reply:
     """XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"""

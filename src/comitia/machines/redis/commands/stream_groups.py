@@ -110,7 +110,7 @@ def _changed(db: Keyspace, args: Args) -> tuple[Stream, ConsumerGroup]:
 
 @commands.command(
     "XGROUP|CREATE", -5, "write denyoom", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Makes a group of consumers, who get the entries behind an ID",
+    key_specs="RW insert 2", summary="Makes a group of consumers, who get the entries behind an ID",
 )  # fmt: skip
 def xgroup_create(db: Keyspace, args: Args) -> Reply:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]"""
@@ -132,7 +132,7 @@ def xgroup_create(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XGROUP|SETID", -5, "write", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Lets a group go on behind another ID",
+    key_specs="RW update 2", summary="Lets a group go on behind another ID",
 )  # fmt: skip
 def xgroup_setid(db: Keyspace, args: Args) -> Reply:
     """XGROUP SETID key group id | $ [ENTRIESREAD entries-read]"""
@@ -148,7 +148,7 @@ def xgroup_setid(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XGROUP|DESTROY", 4, "write", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Removes a group, and all that its consumers have",
+    key_specs="RW delete 2", summary="Removes a group, and all that its consumers have",
 )  # fmt: skip
 def xgroup_destroy(db: Keyspace, args: Args) -> Reply:
     """XGROUP DESTROY key group"""
@@ -163,7 +163,7 @@ def xgroup_destroy(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XGROUP|CREATECONSUMER", 5, "write denyoom", keys=(2, 2, 1), since="6.2.0", group="stream",
-    level=1, summary="Adds a consumer to a group",
+    level=1, key_specs="RW insert 2", summary="Adds a consumer to a group",
 )  # fmt: skip
 def xgroup_createconsumer(db: Keyspace, args: Args) -> Reply:
     """XGROUP CREATECONSUMER key group consumer"""
@@ -176,7 +176,7 @@ def xgroup_createconsumer(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XGROUP|DELCONSUMER", 5, "write", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    summary="Removes a consumer; returns how many entries it had",
+    key_specs="RW delete 2", summary="Removes a consumer; returns how many entries it had",
 )  # fmt: skip
 def xgroup_delconsumer(db: Keyspace, args: Args) -> Reply:
     """XGROUP DELCONSUMER key group consumer"""
@@ -195,7 +195,7 @@ commands.help("XGROUP", since="5.0.0")
 
 @commands.command(
     "XACK", -4, "write fast", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Acknowledges entries: their consumers are done with them",
+    key_specs="RW update 1", summary="Acknowledges entries: their consumers are done with them",
 )  # fmt: skip
 def xack(db: Keyspace, args: Args) -> Reply:
     """XACK key group id [id ...]"""
@@ -221,6 +221,7 @@ def _summary(group: ConsumerGroup) -> Reply:
 
 @commands.command(
     "XPENDING", -3, "readonly", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
+    key_specs="RO access 1",
     summary="Tells which entries were delivered to whom, and not acknowledged",
 )  # fmt: skip
 def xpending(db: Keyspace, args: Args) -> Reply:
@@ -297,7 +298,7 @@ def _idle(data: bytes, command: str) -> int:
 
 @commands.command(
     "XCLAIM", -6, "write fast", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Gives entries that other consumers have to one",
+    key_specs="RW update 1", summary="Gives entries that other consumers have to one",
 )  # fmt: skip
 def xclaim(db: Keyspace, args: Args) -> Reply:
     """XCLAIM key group consumer min-idle-time id [id ...] [option ...]"""
@@ -353,6 +354,7 @@ _MOST = INT64_MAX // 16
 
 @commands.command(
     "XAUTOCLAIM", -6, "write fast", keys=(1, 1, 1), since="6.2.0", group="stream", level=1,
+    key_specs="RW delete 1",
     summary="Gives the next entries that others have had for long to one consumer",
 )  # fmt: skip
 def xautoclaim(db: Keyspace, args: Args) -> Reply:
@@ -433,7 +435,7 @@ def _progress(db: Keyspace, stream: Stream, group: ConsumerGroup) -> dict[bytes,
 
 @commands.command(
     "XINFO|STREAM", -3, "readonly", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    changed=5, summary="Describes a stream",
+    changed=5, key_specs="RO access 2", summary="Describes a stream",
 )  # fmt: skip
 def xinfo_stream(db: Keyspace, args: Args) -> Reply:
     """XINFO STREAM key [FULL [COUNT count]]"""
@@ -494,7 +496,7 @@ def _full(
 
 @commands.command(
     "XINFO|GROUPS", 3, "readonly", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    changed=5, summary="Describes the groups of a stream",
+    changed=5, key_specs="RO access 2", summary="Describes the groups of a stream",
 )  # fmt: skip
 def xinfo_groups(db: Keyspace, args: Args) -> Reply:
     """XINFO GROUPS key"""
@@ -508,7 +510,7 @@ def xinfo_groups(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XINFO|CONSUMERS", 4, "readonly", keys=(2, 2, 1), since="5.0.0", group="stream", level=1,
-    changed=5, summary="Describes the consumers of a group",
+    changed=5, key_specs="RO access 2", summary="Describes the consumers of a group",
 )  # fmt: skip
 def xinfo_consumers(db: Keyspace, args: Args) -> Reply:
     """XINFO CONSUMERS key group"""

@@ -181,6 +181,7 @@ def _resolve_last_ids(db: Keyspace, args: Args) -> Args:
         resolve_arguments=_resolve_last_ids,
         scripts=False,
     ),
+    key_specs="RO access STREAMS@1:-1,1,2",
     summary="Returns the entries of streams behind some IDs, or waits for some",
 )  # fmt: skip
 def xread(db: Keyspace, args: Args) -> Reply:
@@ -325,6 +326,7 @@ _AS_IN_REDIS_7 = {
 @commands.command(
     "XREADGROUP", -7, "write blocking movablekeys", since="5.0.0", group="stream", level=1,
     find=_keys, waits=_WAITS, changed=REDIS_8_LEVEL, formerly=_AS_IN_REDIS_7,
+    key_specs="RO access STREAMS@4:-1,1,2",
     summary="Returns entries of streams that nobody else of a group gets, or waits for some",
 )  # fmt: skip
 def xreadgroup(db: Keyspace, args: Args) -> Reply:

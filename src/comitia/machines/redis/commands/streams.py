@@ -121,7 +121,7 @@ def _next(time_ms: int, last: int, data: bytes) -> int:
 
 @commands.command(
     "XADD", -5, "write denyoom fast", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Adds an entry to a stream; returns its ID",
+    key_specs="RW update 1", summary="Adds an entry to a stream; returns its ID",
 )  # fmt: skip
 def xadd(db: Keyspace, args: Args) -> Reply:
     """XADD key [NOMKSTREAM] [options of XTRIM] * | id field value [field value ...]"""
@@ -149,7 +149,7 @@ def xadd(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XTRIM", -4, "write", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Removes the first entries of a stream; returns how many",
+    key_specs="RW delete 1", summary="Removes the first entries of a stream; returns how many",
 )  # fmt: skip
 def xtrim(db: Keyspace, args: Args) -> Reply:
     """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]"""
@@ -165,7 +165,7 @@ def xtrim(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XLEN", 2, "readonly fast", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Counts the entries of a stream",
+    key_specs="RO 1", summary="Counts the entries of a stream",
 )  # fmt: skip
 def xlen(db: Keyspace, args: Args) -> Reply:
     """XLEN key"""
@@ -191,7 +191,7 @@ def _range(db: Keyspace, args: Args, low: bytes, high: bytes, backwards: bool) -
 
 @commands.command(
     "XRANGE", -4, "readonly", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Returns the entries of a stream between two IDs",
+    key_specs="RO access 1", summary="Returns the entries of a stream between two IDs",
 )  # fmt: skip
 def xrange(db: Keyspace, args: Args) -> Reply:
     """XRANGE key start end [COUNT count]"""
@@ -200,6 +200,7 @@ def xrange(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XREVRANGE", -4, "readonly", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
+    key_specs="RO access 1",
     summary="Returns the entries of a stream between two IDs, the last first",
 )  # fmt: skip
 def xrevrange(db: Keyspace, args: Args) -> Reply:
@@ -209,6 +210,7 @@ def xrevrange(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XDEL", -3, "write fast", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
+    key_specs="RW delete 1",
     summary="Removes entries of a stream by their IDs; returns how many there were",
 )  # fmt: skip
 def xdel(db: Keyspace, args: Args) -> Reply:
@@ -227,7 +229,7 @@ def xdel(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "XSETID", -3, "write denyoom fast", keys=(1, 1, 1), since="5.0.0", group="stream", level=1,
-    summary="Sets the last ID of a stream: later ones will be higher",
+    key_specs="RW update 1", summary="Sets the last ID of a stream: later ones will be higher",
 )  # fmt: skip
 def xsetid(db: Keyspace, args: Args) -> Reply:
     """XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]"""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import wraps
 from typing import Any
 
+from comitia.machines.redis.acl import AclDenial
 from comitia.machines.redis.command_spec import Command, Function
 from comitia.machines.reply import Reply
 
@@ -17,11 +18,13 @@ Call = tuple[int, Sequence[bytes]]
 class ScriptCallStats:
     """Counts the commands that Lua scripts call, for scripts sent by clients of this member."""
 
-    __slots__ = ("_runs", "counts")
+    __slots__ = ("_runs", "counts", "on_denial")
 
     def __init__(self) -> None:
         self.counts: Counter[bytes] = Counter()
         """The number of executions of each command, by its spelling in the script."""
+        self.on_denial: Callable[[AclDenial, bytes], None] = lambda why, user: None
+        """Is called for each command that the rules of a script's user forbid."""
         self._runs: deque[list[Call]] | None = None  # None unless a client runs MONITOR
 
     def note(self, database: int, args: Sequence[bytes]) -> None:

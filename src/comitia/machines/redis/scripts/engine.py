@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from comitia.machines.bounded_cache import BoundedCache
 from comitia.machines.exactly_once import MAX_KEPT, NOT_BUILT
 from comitia.machines.memory_check import require_memory
-from comitia.machines.redis.acl import AclUser, check_permission
+from comitia.machines.redis.acl import AclDenial, AclUser, check_permission
 from comitia.machines.redis.arguments import CommandError, database
 from comitia.machines.redis.command_spec import (
     OUT_OF_MEMORY,
@@ -27,6 +27,7 @@ from comitia.machines.redis.command_spec import (
     CommandTable,
     text_of,
 )
+from comitia.machines.redis.key_access import ACL_LEVEL
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import KeyspaceNotifier
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
@@ -499,8 +500,13 @@ class LuaEngine:
         command = self._commands.find(args)
         if isinstance(command, Failure):  # a name such as `object|encoding`
             return command
-        why = check_permission(caller, command, args)
-        return None if why is None else _DENIED[why.reason]
+        why = check_permission(caller, command, args, self._level)
+        return None if why is None else self._refuse(caller, why)
+
+    def _refuse(self, caller: AclUser, why: AclDenial) -> Failure:
+        if self._calls is not None:
+            self._calls.on_denial(why, caller.name)
+        return _DENIED[why.reason]
 
     def _exceeds_maxmemory(self, args: Sequence[bytes]) -> bool:
         """Return whether this write must be refused because maxmemory is reached.
@@ -523,6 +529,8 @@ class LuaEngine:
             return _UNKNOWN
         if len(args) not in _ARITIES[name]:
             return _WRONG_ARITY
+        if self._caller is not None and self._level >= ACL_LEVEL and not self._allows(*args):
+            return self._refuse(self._caller, AclDenial("command", name.lower()))
         if name == b"TIME":  # the time stands still during a script, as do the deadlines of keys
             seconds, ms = divmod(db.now_ms, 1000)
             return [b"%d" % seconds, b"%d" % (ms * 1000)]
@@ -552,9 +560,10 @@ class LuaEngine:
             categories = next(
                 (each for each, names in _FRONTEND_CATEGORIES.items() if name in names), ()
             )
-            return any(rules.permits(name.decode("latin-1"), categories) for rules in caller.each)
+            text, given = name.decode("latin-1"), words if self._level >= ACL_LEVEL else ()
+            return any(rules.permits(text, categories, given) for rules in caller.each)
         if command.fits(len(words)):
-            return check_permission(caller, command, words) is None
+            return check_permission(caller, command, words, self._level) is None
         return any(rules.runs(command) and rules.keys == (b"*",) for rules in caller.each)
 
     def _set_version(self, version: int) -> None:
