@@ -183,6 +183,24 @@ def test_a_byzantine_primary_begins_its_time_only_with_the_clocks_of_a_quorum(
     assert primary.now_ms() == 9 * HOUR
 
 
+@pytest.mark.parametrize(
+    ("delay_ms", "peer_error_ms", "own_time_error_ms", "shown_ms"),
+    [
+        (16_000, 0, 0, 0),
+        (0, -9000, 0, -9000),
+        (16_000, -9000, 0, -9000),
+        (0, 9000, 0, 9000),
+        (16_000, 0, 9000, -9000),
+    ],
+)
+def test_a_replica_tells_a_queued_report_from_a_wrong_clock(
+    delay_ms: int, peer_error_ms: int, own_time_error_ms: int, shown_ms: int
+) -> None:
+    clock, sent_ms = ClusterClock(1, time_ms=HOUR + own_time_error_ms), HOUR - delay_ms
+    clock = clock.heard(2, 0, sent_ms + peer_error_ms, sent_ms, trusted=False)
+    assert clock.errors(0, HOUR)[2] == shown_ms
+
+
 def first_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, voters: tuple[int, ...]
 ) -> tuple[clocks.Clocks, Mock]:

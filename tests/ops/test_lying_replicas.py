@@ -115,6 +115,7 @@ LIES = {
     "figures": {"services": {"redis": Summary(stored={"keys": 666}, alarms={"FULL": "666"})}},
     "settings": {"settings": {"options.members_ask": "true"}},
     "division": {"budget": {"x": Usage(used=1, limit=0, refused=0)}},
+    "backlog": {"peers": [replace(peer(2), waiting_bytes=10**400)]},
     "overflow": {"log_bytes": 10**400},
     "terminal": {"version": "\x1b[2J\n! n3 is gone"},
 }
@@ -405,3 +406,31 @@ def test_with_a_record_no_command_goes_to_a_rival_s_http_port(replicas, tmp_path
         replicas.claim(1, facts={})
         where = cluster_status(ALL[1:2]).where
     assert where == {id: f"host{id}:7101/n{id}" for id in IDS} | {2: ALL[1]}
+
+
+def test_doctor_passes_no_verdict_of_a_cluster_that_does_not_serve(replicas):
+    assert "✔ HEALTHY" in replicas.run("doctor")
+    replicas.claim(*IDS, leader=None)
+    assert (False, "NOT SERVING") in check_cluster(ALL)
+
+
+@pytest.mark.parametrize(
+    ("rtt_ms", "settings", "passes", "text"),
+    [
+        (100, {"options.view_change_timeout_ms": "300"}, False, "is 300: raise it to 400"),
+        (100, {"options.view_change_timeout_ms": "3000"}, True, "= 3000 suffices"),
+        (20, {"options.view_change_timeout_ms": "50"}, False, "is 50: raise it to 80"),
+        (500, {"options.view_change_timeout_ms": "3000", "timeout_ms": "1500"}, False, "is 1500"),
+        (100, {}, None, "not reported"),
+    ],
+)
+def test_doctor_compares_round_trips_with_the_timeouts(replicas, rtt_ms, settings, passes, text):
+    replicas.claim(*IDS, peers=[replace(peer(id), rtt_ms=rtt_ms) for id in IDS], settings=settings)
+    assert {verdict for verdict, line in check_cluster(ALL) if text in line} == {passes}
+
+
+def test_a_backlog_is_shown_as_the_report_of_its_replica(replicas):
+    assert "backlog" not in replicas.run("status")
+    replicas.claim(2, peers=[peer(1), replace(peer(3), waiting_bytes=2_500_000), peer(4)])
+    for command in ("status", "doctor"):
+        assert "n2 reports a backlog of 2.5 MB for n3;" in replicas.run(command)

@@ -163,10 +163,12 @@ class LineScript:
         await self._in_time("a small write", self._call(client, 0, "INCR", "probe"), needed_s)
 
     async def _write(self) -> None:
-        """A value goes to one member, perhaps on to the leader, and from there to all others."""
         self._keys += 1
-        is_forwarded = not self._is_byzantine and self._writer.number != self._cluster.leader()
-        copies = self._plan.nodes + is_forwarded
+        copies = self._plan.nodes - 1  # from the leader to the others
+        if self._is_byzantine:
+            copies += self._plan.nodes  # the client cannot rely on the primary
+        else:
+            copies += 1 if self._writer.number == self._cluster.leader() else 2
         await self._call(self._writer, copies, "SET", f"key{self._keys}", self._value)
 
     async def _call(self, client: LineClient, copies: int, *words: str | bytes) -> None:

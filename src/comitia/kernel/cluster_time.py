@@ -55,6 +55,8 @@ class ClockReport(Record):
     """Cluster time; 0 when the member does not know it."""
     heard_ms: int
     """When the report arrived, by the receiver's elapsed clock."""
+    claimed_error_ms: int | None = None
+    """How far an untrusted member's wall clock is ahead of its own cluster time, if it has one."""
 
 
 class ClusterClock(Record):
@@ -91,12 +93,17 @@ class ClusterClock(Record):
             + self.drawn_ms * min(passed_ms, REPORT_INTERVAL_MS) // REPORT_INTERVAL_MS
         )
 
-    def heard(self, peer: NodeId, elapsed_ms: int, wall_ms: int, time_ms: int) -> ClusterClock:
+    def heard(
+        self, peer: NodeId, elapsed_ms: int, wall_ms: int, time_ms: int, trusted: bool = True
+    ) -> ClusterClock:
         """Return a copy of this clock, updated with the wall time and the cluster time that `peer`
-        has reported; `time_ms` is 0 if the peer has no cluster time.
+        has reported; `time_ms` is 0 if the peer has no cluster time.  Only a `trusted` peer's
+        cluster time is adopted.
         """
-        others = dict(self.others)
-        others[peer] = ClockReport(wall_ms, time_ms, elapsed_ms)
+        others, claimed_error_ms = dict(self.others), None
+        if time_ms and not trusted:
+            claimed_error_ms, time_ms = wall_ms - time_ms, 0
+        others[peer] = ClockReport(wall_ms, time_ms, elapsed_ms, claimed_error_ms)
         clock = replace(self, others=tuple(sorted(others.items())))
         counted_ms = self.counted(elapsed_ms)
         if not self.known and time_ms <= counted_ms <= time_ms + FRESH_MS:
@@ -197,6 +204,11 @@ class ClusterClock(Record):
         for id, shown in self._fresh(elapsed_ms).items():
             # A member that knows cluster time compares the two itself, without network delay.
             found[id] = shown.wall_ms - (shown.time_ms or now_ms - elapsed_ms + shown.heard_ms)
+            if shown.claimed_error_ms is not None:
+                # A report that has waited in a queue looks like a clock that is behind.  If the
+                # clock is behind, its owner sees that too; and if this member's cluster time is
+                # ahead, so does this member.  A liar could as well report another clock.
+                found[id] = max(found[id], min(shown.claimed_error_ms, found[self.id]))
         return dict(sorted(found.items()))
 
     def wall_clocks(self, elapsed_ms: int, wall_ms: int) -> dict[NodeId, int]:

@@ -167,8 +167,8 @@ class Clocks:
         """Update cluster time, the clock that all members share, from the times in the status
         `report` of `peer`.
         """
-        time_ms = report.time_ms if self._trusts_peers else 0
-        self._set_clock(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
+        times = elapsed_ms(), report.now_ms, report.time_ms
+        self._set_clock(self.clock.heard(peer, *times, trusted=self._trusts_peers))
         self._begin_if_leaderless()
 
     def begin(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
+from math import ceil
 from pathlib import Path
 
 from comitia import extension
@@ -17,6 +18,7 @@ from comitia.ops.byzantine.trust import NoAgreement
 from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
 from comitia.ops.membership import tolerated_faults
+from comitia.ops.network_report import ROUND_TRIPS_A_TIMEOUT, describe_backlogs, shortest_timeout
 from comitia.ops.quorum_report import describe_rule
 from comitia.ops.setting_differences import describe_differences
 from comitia.quorums.survival import failures_tolerated
@@ -29,6 +31,7 @@ SLOW_SYNC_MS = 10.0
 MIN_OPEN_FILES = 4096
 MIN_FREE_BYTES = 1 << 30
 MAX_RTT_MS = 50.0
+"""A longer round trip is always shown."""
 
 Finding = tuple[bool | None, str]
 """Whether a check has passed (None if that is unknown), and a line for the operator."""
@@ -123,7 +126,8 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
     yield tolerated > 0, describe_voters(reference)
     if health.byzantine is not None:
         remaining = Tolerance(health.tolerates, health.byzantine)
-        yield health.byzantine >= tolerated, f"{health.verdict}: now it tolerates {remaining}"
+        is_well = health.verdict in ("HEALTHY", "NO SPARE") and health.byzantine >= tolerated
+        yield is_well, health.verdict + f": now it tolerates {remaining}" * health.serves
         yield True, f"trusting {health.trust}"
     elif health.tolerates < tolerated:
         yield False, f"{health.verdict}: now {max(0, health.tolerates)} more of them may fail"
@@ -145,10 +149,9 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
     if health.byzantine is not None:
         observers = {"the way from other replicas": reference}
     for observer, status in observers.items():
-        for peer in status.peers:
-            if peer.rtt_ms is not None and peer.rtt_ms > MAX_RTT_MS:
-                far = f"{observer} to n{peer.node} and back takes {peer.rtt_ms:.0f} ms"
-                yield False, f"{far}: raise the protocol's timeout (docs/run/configuration.md)"
+        yield from check_round_trips(observer, status)
+    for line in describe_backlogs(found, health.members):
+        yield None, line
     for id, status in sorted(found.items()):
         if status.files:
             yield check_open_files(f"n{id}", status.files)
@@ -159,6 +162,21 @@ def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
     for name, error_ms in reference.clocks.items():
         if abs(error_ms) <= AGREE_MS:
             yield True, f"{name}: its clock is {error_ms:+} ms from that of the cluster"
+
+
+def check_round_trips(observer: str, status: NodeStatus) -> Iterator[Finding]:
+    """Compare the round trips in `status` with the timeouts in force there."""
+    timeout_ms, name = shortest_timeout(status) or (0, "")
+    for peer in status.peers:
+        rtt_ms = peer.rtt_ms or 0.0
+        far = f"{observer} to n{peer.node} and back takes {rtt_ms:.0f} ms"
+        if name and (needed_ms := ceil(ROUND_TRIPS_A_TIMEOUT * rtt_ms)) > timeout_ms:
+            advice = f"raise it to {needed_ms} or more (docs/run/configuration.md)"
+            yield False, f"{far}, and {name} is {timeout_ms}: {advice}"
+        elif rtt_ms > MAX_RTT_MS and name:
+            yield True, f"{far}, for which {name} = {timeout_ms} suffices"
+        elif rtt_ms > MAX_RTT_MS:
+            yield None, f"{far}, and the timeouts are not reported"
 
 
 def check_open_files(node: str, limit: int) -> Finding:

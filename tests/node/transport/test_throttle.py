@@ -73,6 +73,48 @@ def test_a_flood_is_delayed_and_loses_no_frame(monkeypatch):
     run(main())
 
 
+def seconds_until_named(usual_per_s, stall_s=0, flood_per_s=0, load_s=60):
+    """n1 is read as fast as its debt allows, beside two replicas with the usual traffic."""
+    debts, unread, step_s = Debts(FRAMES_PER_S, BURST_FRAMES), 0, throttle.INTERVAL_S
+    for step in range(round(60 / step_s)):
+        usual = round(usual_per_s * step_s) if step * step_s < load_s else 0
+        unread += usual + flood_per_s * step_s
+        debts.charge(2, usual)
+        debts.charge(3, usual)
+        while unread > 0 and step * step_s >= stall_s and not debts.is_excessive(1):
+            debts.charge(1, 25)
+            unread -= 25
+        debts.reduce(step_s, faults=1)
+        if debts.is_flooding(1):
+            return step * step_s
+    return None
+
+
+@pytest.mark.parametrize("usual_per_s", [600, 5000])
+@pytest.mark.parametrize("load_s", [6, 60])
+def test_the_backlog_of_a_stalled_link_is_no_flood(usual_per_s, load_s):
+    assert seconds_until_named(usual_per_s, stall_s=6, load_s=load_s) is None
+
+
+@pytest.mark.parametrize("usual_per_s", [0, 600, 5000])
+def test_a_flooder_cannot_hide_behind_a_stall(usual_per_s):
+    assert seconds_until_named(usual_per_s, stall_s=30, flood_per_s=100_000) < 50
+
+
+@pytest.mark.parametrize(("seconds", "warnings"), [(1, 0), (3, 1)])
+def test_the_log_names_a_sender_once_its_flood_lasts(monkeypatch, seconds, warnings):
+    async def main():
+        clock = SimpleNamespace(monotonic=asyncio.get_running_loop().time)
+        monkeypatch.setattr(throttle, "time", clock)
+        monkeypatch.setattr(throttle, "log", log := Mock())
+        flood = frames.frame(frames.MESSAGE, b"1") * (BURST_FRAMES + seconds * FRAMES_PER_S)
+        connection_of([]).data_received(flood)
+        await asyncio.sleep(10)
+        assert log.warning.call_count == warnings
+
+    run(main())
+
+
 @pytest.mark.parametrize(("buffered_bytes", "pongs"), [(0, 1), (1 << 20, 0)])
 def test_pongs_do_not_pile_up_for_a_peer_that_reads_nothing(buffered_bytes, pongs):
     async def main():

@@ -339,6 +339,17 @@ class Metrics:
         for peer in sorted(others | {*links.dropped}):
             dropped.add_metric([f"n{peer}"], links.dropped[peer])
         yield dropped
+        waiting = GaugeMetricFamily(
+            "comitia_peer_waiting_bytes", "Bytes queued or not yet acknowledged", labels=["peer"]
+        )
+        for peer in sorted(others):
+            waiting.add_metric([f"n{peer}"], links.waiting_bytes(peer))
+        yield waiting
+        yield CounterMetricFamily(
+            "comitia_peer_suppressed_bytes",
+            "Copies not sent, because the connection still carried the message",
+            links.suppressed_bytes,
+        )
 
 
 def histogram(name: str, text: str, durations: Durations) -> Metric:

@@ -67,6 +67,8 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     """Advice, without its subject, if this node dials an address that does not lead to the peer."""
     former_ids: tuple[int, ...] = ()
     """The IDs that the peer's machine had with its earlier disks."""
+    waiting_bytes: int = 0
+    """The bytes for the peer that are queued at this node, or sent and not yet acknowledged."""
 
 
 class NodeStatus(msgspec.Struct, kw_only=True):
@@ -267,6 +269,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
                 wrong_address=links.wrong_address(entry.id),
                 former_ids=links.book.former_ids(entry),
                 dropped=links.dropped[entry.id],
+                waiting_bytes=links.waiting_bytes(entry.id),
                 committed=report.committed if (report := links.reports.get(entry.id)) else None,
                 certificate=None if report is None else certificate_advice(report),
                 passwords=_password_warning(host, entry.id),

@@ -8,6 +8,9 @@ not read from that sender, and TCP makes it wait.  So nothing is refused or lost
 - for a replica, by twice the traffic of the (f + 1)-th busiest one.  A correct replica sends at
   least as much as that one, so no load can slow more than f replicas, and liars cannot raise it.
 
+A correct replica is throttled too when a stalled link delivers its backlog.  So the log names a
+sender only if its debt lasts, and if it has sent more than the others' recent traffic explains.
+
 Aardvark (Clement et al., NSDI 2009) also compares replicas, but disconnects the one that floods.
 """
 
@@ -16,6 +19,8 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import dataclass
+from math import exp
 from typing import Final
 
 from comitia.kernel import BYTES_A_MS, NodeId
@@ -35,8 +40,21 @@ VALUES_PER_FRAME: Final = 256
 INTERVAL_S: Final = 0.05
 """How often debts fall."""
 WARNING_INTERVAL_S: Final = 60.0
+MIN_FLOOD_S: Final = 2.0
+"""An excessive debt that is repaid within this time causes no warning."""
+BACKLOG_S: Final = 10.0
+"""A backlog may hold twice the usual traffic of this time; a silent connection ends sooner."""
 
 log = Logger("comitia.links")
+
+
+@dataclass(slots=True)
+class _Excess:
+    """A debt that has exceeded the burst, and is not repaid yet."""
+
+    backlog: float
+    """How much more the sender may exceed the usual traffic if it only delivers a backlog."""
+    lasted_s: float = 0.0
 
 
 class Debts:
@@ -47,6 +65,8 @@ class Debts:
         self._debts: dict[NodeId, float] = defaultdict(float)
         self._recent: dict[NodeId, float] = defaultdict(float)  # the charges since `reduce`
         self._useful = 0  # for every replica, since `reduce`
+        self._backlog = 0.0  # the usual traffic of the last `BACKLOG_S`
+        self._excesses: dict[NodeId, _Excess] = {}
 
     def charge(self, src: NodeId, amount: int) -> None:
         """Add `amount` to the debt of `src`."""
@@ -65,15 +85,27 @@ class Debts:
         """Return whether the debt of `src` exceeds the burst."""
         return self._debts[src] > self._burst
 
+    def is_flooding(self, src: NodeId) -> bool:
+        """Return whether no stalled link explains the debt of `src`."""
+        excess = self._excesses.get(src)
+        return excess is not None and excess.backlog < 0 and excess.lasted_s >= MIN_FLOOD_S
+
     def reduce(self, elapsed_s: float, faults: int) -> None:
         """Let the debts fall, and forget the senders that have none left."""
         busiest = sorted((used for src, used in self._recent.items() if src > 0), reverse=True)
         usual = busiest[faults] if len(busiest) > faults else 0
+        self._backlog = self._backlog * exp(-elapsed_s / BACKLOG_S) + usual + self._useful
         for src in list(self._debts):
-            earned = 2 * (usual + self._useful) if src > 0 else 0
-            self.refund(src, elapsed_s * self._per_s + earned)
+            expected = usual + self._useful if src > 0 else 0
+            if src not in self._excesses and self.is_excessive(src):
+                self._excesses[src] = _Excess(2 * self._backlog if src > 0 else 0)
+            if (excess := self._excesses.get(src)) is not None:
+                excess.lasted_s += elapsed_s
+                excess.backlog -= self._recent[src] - expected
+            self.refund(src, elapsed_s * self._per_s + 2 * expected)
             if not self._debts[src]:
                 del self._debts[src]
+                self._excesses.pop(src, None)
         self._recent.clear()
         self._useful = 0
 
@@ -110,7 +142,8 @@ class Throttle:
 
     def wait(self, src: NodeId, resume: Callable[[], None]) -> None:
         """Call `resume` once `src` need wait no longer."""
-        if (now_s := time.monotonic()) >= self._next_warning_s.get(src, 0.0):
+        is_flooding = self.frames.is_flooding(src) or self.bytes.is_flooding(src)
+        if is_flooding and (now_s := time.monotonic()) >= self._next_warning_s.get(src, 0.0):
             self._next_warning_s[src] = now_s + WARNING_INTERVAL_S
             log.warning("sender throttled", node=src, reason="it sends far more than is of use")
         if not self._waiting:

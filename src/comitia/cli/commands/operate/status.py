@@ -16,6 +16,7 @@ from comitia.ops.byzantine.tolerance import Tolerance
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.held_level import level_report
+from comitia.ops.network_report import describe_backlogs
 from comitia.ops.placement import placement_in
 from comitia.ops.quorum_report import pin_lines, quorum_lines, quorum_report
 from comitia.ops.setting_differences import (
@@ -155,6 +156,8 @@ def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int
         click.echo(with_names(line))
     if advice := level_report(found, health.members).advice:
         click.echo(with_names(advice))
+    for line in describe_backlogs(found, health.members):
+        click.echo(line)
     for note in health.notes:
         click.echo(f"! {note}")
     for remedy in health.remedies:

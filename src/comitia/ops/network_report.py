@@ -1,0 +1,38 @@
+"""What `comitia status` and `comitia doctor` say about the network between the members."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from comitia.node.admin.status import NodeStatus
+from comitia.node.member_names import with_names
+
+BACKLOG_BYTES = 100_000
+"""A backlog of this size is shown: at 10 Mbit/s, it takes almost a heartbeat interval."""
+ROUND_TRIPS_A_TIMEOUT = 4
+"""An election or a forwarded write takes two round trips, and as much again is the margin."""
+ELECTION_TIMEOUTS = "election_timeout_ms", "lease_ms", "view_change_timeout_ms", "timeout_ms"
+"""The protocols' names for that option."""
+
+
+def describe_backlogs(found: Mapping[int, NodeStatus], members: Collection[int]) -> Iterator[str]:
+    """Yield a line for each node at which many bytes wait for other `members`."""
+    for id, status in sorted(found.items()):
+        sizes = {peer.node: peer.waiting_bytes for peer in status.peers if peer.node in members}
+        large = [
+            f"{size / 1e6:,.1f} MB for n{to}" for to, size in sizes.items() if size >= BACKLOG_BYTES
+        ]
+        if large:
+            yield with_names(
+                f"n{id} reports a backlog of {', '.join(large)}; if it lasts, the line or the "
+                "receiver is too slow for the load (docs/run/deployment.md, The network)"
+            )
+
+
+def shortest_timeout(status: NodeStatus) -> tuple[int, str] | None:
+    """Return the ms and the name of a node's election timeout or that of its commands, whichever
+    is shorter; None if it reports neither.
+    """
+    names = "timeout_ms", *(f"options.{name}" for name in ELECTION_TIMEOUTS)
+    values = {name: status.settings.get(name, "") for name in names}
+    return min(((int(ms), name) for name, ms in values.items() if ms.isdecimal()), default=None)
