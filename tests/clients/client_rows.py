@@ -12,6 +12,7 @@ from functools import cache, partial
 from typing import NamedTuple
 
 from kazoo.client import KazooClient
+from redis.sentinel import Sentinel
 
 import comitia
 import comitia.coordination.backends.etcd
@@ -31,6 +32,11 @@ class Row(NamedTuple):
 
 def joined(addresses):
     return ",".join(map(str, addresses))
+
+
+def sentinel(addresses):
+    nodes = [(at.host, at.port) for at in addresses]
+    return Sentinel(nodes, socket_timeout=5).master_for("mymaster").incr
 
 
 async def locks(scheme, addresses):
@@ -61,6 +67,7 @@ def sql(addresses):
 
 
 ROWS = {
+    "sentinel": Row(sentinel, "redis", 5),
     "locks": Row(partial(locks, "comitia"), "redis", 2),
     "locks_on_etcd": Row(partial(locks, "etcd"), "etcd", 2),
     "locks_on_zookeeper": Row(partial(locks, "zookeeper"), "zookeeper", 3),

@@ -12,6 +12,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import StateMachine
 from comitia.node.feature_levels import MemberLevels
+from comitia.node.transport.peer_status import PeerReport
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
@@ -61,6 +62,13 @@ class FakePeers:
 
     connected = reachable
 
+    @property
+    def reports(self) -> dict[NodeId, PeerReport]:
+        served = self.served_by("redis")
+        return {id: PeerReport(served=served[id]) for id in self.reachable}
+
+    recent_reports = reports
+
     def members_without(self, library: str) -> list[NodeId]:
         return []
 
@@ -81,6 +89,8 @@ class FakeHost:
 
     cluster_name = "demo"
     has_reserve = True
+    last_leader = outage_since_s = write_refusal = None
+    leader_reported_s = float("inf")
 
     def __init__(
         self, id: NodeId, cluster: Cluster, machine: Callable[[], StateMachine], **options: Any

@@ -105,10 +105,12 @@ class Socket(asyncio.Protocol):
         self._write(data)
         return len(data)
 
-    def recv(self, size):
+    def recv(self, size, flags=0):
         if not wait_for(self.is_readable, [self], self._timeout_s):
             raise TimeoutError("timed out")
-        data, self._received[:size] = bytes(self._received[:size]), b""
+        data = bytes(self._received[:size])
+        if not flags & socket.MSG_PEEK:
+            del self._received[:size]
         return data
 
     def recv_into(self, buffer, size=0):

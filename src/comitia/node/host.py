@@ -165,6 +165,11 @@ class Host(Delivery):
         self._snapshot_slot: Slot = 0
         self._leader: NodeId | None = None
         self._last_write_refusal: str | None = None
+        self.last_leader: NodeId | None = None
+        self.leader_reported_s = 0.0
+        """When the leader was elected, or has last reported that it leads."""
+        self.outage_since_s: float | None = None
+        """Since when this member knows no leader, or its disk blocks writes; otherwise None."""
         self.started = False
         self.applied: Slot = 0
         self.turns = self.leader_changes = self.shed_messages = 0
@@ -411,6 +416,8 @@ class Host(Delivery):
 
     def on_report(self, peer: NodeId, report: PeerReport) -> None:
         self.clocks.on_report(peer, report)
+        if peer == self._leader and report.leader in (peer, None):
+            self.leader_reported_s = time.monotonic()
         if self.started:
             self._update_write_refusal()
         self.admission.on_report(peer, report)
@@ -621,7 +628,8 @@ class Host(Delivery):
             self.clocks.begin()
         if leader != self._leader:
             self.leader_changes += leader is not None
-            self._leader = leader
+            self._leader, self.last_leader = leader, leader or self.last_leader
+            self.leader_reported_s = time.monotonic()
             log.info("leader", leader=leader, epoch=self.view.epoch)
             self._update_write_refusal()
 
@@ -646,6 +654,10 @@ class Host(Delivery):
                 self.application.write_refused(reason)
             else:
                 self.application.disk_fails(reason)
+        if reason is None and (self._leader is not None or not isinstance(self.node, Replica)):
+            self.outage_since_s = None
+        elif self.outage_since_s is None:
+            self.outage_since_s = time.monotonic()
 
     def fail(self, error: BaseException) -> None:
         """Stop the node, and set `error` on the future `failure`, which the owner of this host

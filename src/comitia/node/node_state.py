@@ -121,6 +121,7 @@ class NodeState(LinkOwner):
             knows_quorum_rules=True,
             is_member=self.is_member(self.id),
             feature_levels=self.application.feature_levels,
+            leader=self.view.leader or 0,
         )
 
     def required_level(self) -> int:

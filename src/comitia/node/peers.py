@@ -11,7 +11,7 @@ from comitia.node.setting_rules import NOT_INSTALLED
 from comitia.node.tls.keyring import Keyring, RecordedKeys
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.links import PeerLinks
-from comitia.node.transport.peer_status import MemoryReport, PeerReport
+from comitia.node.transport.peer_status import SILENT_S, MemoryReport, PeerReport
 from comitia.node.transport.throttle import Throttle
 from comitia.system.addresses import Address
 
@@ -59,6 +59,12 @@ class Peers:
     def reachable(self) -> list[NodeId]:
         """Return the other nodes that are connected and have sent a status report."""
         return [id for id in self.connected if id in self.reports]
+
+    @property
+    def recent_reports(self) -> dict[NodeId, PeerReport]:
+        """The reports of those reachable peers that still answer."""
+        silence_s = self._links.silence_s
+        return {id: self.reports[id] for id in self.reachable if silence_s(id) <= SILENT_S}
 
     @property
     def caught_up(self) -> bool:

@@ -415,6 +415,11 @@ class ClientConnection(asyncio.Protocol):
         self._input_dropped = True
         self.finish()
 
+    def reject(self, error: bytes) -> None:
+        """Send a new client the `error` of an unavailable service, and close."""
+        self.write(error)
+        self.finish_after_input()
+
     def dismiss(self, reason: str) -> None:
         """Like `finish`, because the service is unavailable; this may be called during a batch.
 

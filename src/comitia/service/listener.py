@@ -295,8 +295,7 @@ class Listener(Reporter, Generic[C]):
         self.connections[connection.id] = connection
         if self.unavailable is not None and not self.refuses_requests:
             self.failures += 1
-            transport.write(self.unavailable_reply(self.unavailable))
-            connection.finish_after_input()
+            connection.reject(self.unavailable_reply(self.unavailable))
         elif self.draining_since_s is not None:
             connection.drain()
 

@@ -14,6 +14,7 @@ other batches command by command: local commands, transactions and errors.
 
 After a command has timed out or was refused, the client's later commands are refused too: see
 `pipeline_abort.py`.  Whichever side ends the connection, the batch in flight is answered first.
+A member that keeps refusing disconnects the client: see `outages.py`.
 
 Redis' protocol cannot tell a client to leave, so a stopping member disconnects it right after the
 replies to a whole pipeline or transaction.  Libraries repeat a pipeline that they see cut off.
@@ -22,6 +23,7 @@ replies to a whole pipeline or transaction.  Libraries repeat a pipeline that th
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import deque
 from collections.abc import Sequence
 from operator import itemgetter
@@ -30,6 +32,7 @@ from comitia.extension import USED, native
 from comitia.frontends.redis.actions import BlockingCommand, DeferredReply
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES
+from comitia.frontends.redis.outages import RefusalClock, cork
 from comitia.frontends.redis.pipeline import CommandBatch
 from comitia.frontends.redis.pipeline_abort import ABORT_TIMEOUT_S, SILENCE_S, replies_of, silence_s
 from comitia.frontends.redis.shared_state import ServerState
@@ -57,6 +60,7 @@ PIPELINE_GAP_S = 0.02
 """A stopping member takes a silence of this length for the end of a client's pipeline."""
 
 _ENDS_TRANSACTION = (b"EXEC", b"DISCARD", b"UNWATCH", b"RESET")
+_ASKS_SENTINEL = re.compile(rb"(?:\*\d\r\n\$8\r\n)?SENTINEL\s", re.IGNORECASE)
 _name, _NESTED = itemgetter(0), (list, tuple, dict, TypedReply)
 
 
@@ -96,9 +100,12 @@ class RedisConnection(ClientState):
         "_held",
         "_packed",
         "_packs",
+        "_refusal_clock",
         "_refused_s",
+        "_rejection",
         "_replies",
         "_requests",
+        "_served_s",
         "_writes",
     )  # fmt: skip
 
@@ -116,6 +123,9 @@ class RedisConnection(ClientState):
         self._held = 0  # bytes of push messages in `_replies`
         self._batch = CommandBatch()  # the current batch, unless it took the fast path
         self._refused_s = 0.0  # since when its commands are refused
+        self._served_s = 0.0  # when it sent the last command that the backend has executed
+        self._refusal_clock: RefusalClock | None = None
+        self._rejection: bytes | None = None  # the error that awaits its first command
         self._dismissal: NotExecuted | None = None  # refuses them until the connection ends
 
     # -- see `comitia.service.connection` --
@@ -316,6 +326,8 @@ class RedisConnection(ClientState):
         self.busy = self._due > 0
         if self._transport is None:
             return
+        if type(replies) is not FailedOutcomes:
+            self._served_s = self.last_s
         if type(replies) is FailedOutcomes:
             self._refuse(replies_of(replies), replies.behind)
         elif (
@@ -411,7 +423,12 @@ class RedisConnection(ClientState):
         size = sum(each.size or sum(map(len, each.args)) for each in submitted)
         backend = self.backend
         act = backend.write if writes else backend.read
-        act([each.args for each in submitted], size, self._batch_replied)
+        act([each.args for each in submitted], size, self._backend_replied)
+
+    def _backend_replied(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
+        if type(replies) is not FailedOutcomes:
+            self._served_s = self.last_s
+        self._batch_replied(replies)
 
     def _batch_replied(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         behind: NotExecuted | None = None
@@ -470,6 +487,10 @@ class RedisConnection(ClientState):
             if self._dismissal is not None:
                 self.finish_after_input()
                 return
+            if self._should_leave(self._refusing.outcome.reason):
+                cork(self._transport)
+                self._end_at_once()
+                return
             self._end_refusing()
             self.flush()
             if not self.busy:
@@ -480,10 +501,33 @@ class RedisConnection(ClientState):
             self._input_dropped = True  # more is on its way
             self.finish()
 
+    def _should_leave(self, reason: Reason) -> bool:
+        """Note a refusal, and return whether to close the connection after it."""
+        if self._commands or not self.server.has_cluster:
+            return False
+        if self._refusal_clock is None:
+            self._refusal_clock = RefusalClock(self.server.cluster, self.since_s)
+        is_overdue = self._refusal_clock.note_refusal(reason, self.last_s, self._served_s)
+        return is_overdue and self.nodes.another_may_serve
+
     def _end_refusing(self) -> None:
         self._refusing, self.intake = None, self.server.intake
 
     # -- the end --
+
+    def reject(self, error: bytes) -> None:
+        """Await the first command, because SENTINEL gets no error: see `commands/sentinel.py`."""
+        self.closing, self._rejection = True, error
+        asyncio.get_running_loop().call_later(SILENCE_S, self._send_rejection, b"")
+
+    def _buffer_input(self, data: bytes) -> None:
+        super()._buffer_input(data)
+        self._send_rejection(data)
+
+    def _send_rejection(self, first_input: bytes) -> None:
+        if (error := self._rejection) is not None:
+            self._rejection = None
+            super().reject(b"" if _ASKS_SENTINEL.match(first_input) else error)
 
     def dismiss(self, reason: str) -> None:
         """Refuse the rest of the client's pipeline before the end, or it may repeat all of it."""

@@ -92,6 +92,9 @@ class CommandBatch:
 
         # 3. Can this member execute it now?
         if server.loading and "loading" not in command.flags:
+            if command.group == "sentinel" and command.name != "SENTINEL|CKQUORUM":
+                connection.closing = True  # unlike an error, this leads to the next sentinel
+                return (NO_REPLY,)
             return _reject(connection, BackendCommand(args, False))  # the backend says LOADING
         level = max(command.level, 1 if connection.database and not command.local else 0)
         if level > server.level and not server.allows(level):

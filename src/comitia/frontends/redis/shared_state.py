@@ -176,6 +176,11 @@ class ServerState(Listener[ClientState]):
         """
         return ReplicationView(self._cluster, here)
 
+    @property
+    def has_cluster(self) -> bool:
+        """Whether `cluster` exists; it does not in a gateway, nor while the member loads."""
+        return self._cluster is not None
+
     def refuse_more(self, tight: bool) -> None:
         """Record whether memory is full (`tight`), and whether a member lacks Lua.
 

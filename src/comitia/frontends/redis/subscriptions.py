@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, product
 from typing import Protocol
 
 import msgspec
@@ -35,6 +35,8 @@ LEADER_POLL_S = 0.1
 """How often a member with subscribers checks whether the leader has changed."""
 SWITCH_MASTER = b"+switch-master"
 """The channel on which sentinels announce a new leader."""
+SDOWN = b"+sdown"
+"""The channel for a member that is down; node-redis listens to it, and not to `SWITCH_MASTER`."""
 PROBE_READ = [b"EXISTS", b""]
 """A cheap linearizable read, which shows that this member is up to date and not cut off."""
 
@@ -110,6 +112,7 @@ class Subscriptions:
         self._timers: list[asyncio.TimerHandle] = []  # while any client subscribes
         self._failed = 0  # failed checks in a row
         self._master: Address | None = None  # the previous leader
+        self._down: set[Address] = set()  # the members that were down at the last check
         if self.db_events is not None:
             self.db_events.peer_queries.answer = self._answer
 
@@ -129,7 +132,8 @@ class Subscriptions:
             self._begin()
 
     def _begin(self) -> None:
-        self._failed, self._master = 0, self._nodes().master
+        nodes = self._nodes()
+        self._failed, self._master, self._down = 0, nodes.master, {*nodes.down.values()}
         if self.db_events is not None:
             self.db_events.subscribe(self._deliver)
         loop = asyncio.get_running_loop()
@@ -256,6 +260,8 @@ class Subscriptions:
         self._timers[1] = asyncio.get_running_loop().call_later(LEADER_POLL_S, self._check_leader)
         nodes = self._nodes()
         before, now = self._master, nodes.master
+        if now is not None:
+            self._announce_down(nodes, now)
         if now is None or now == before:
             return
         self._master = now
@@ -263,6 +269,16 @@ class Subscriptions:
             for name in nodes.names:
                 text = f"{name} {before.host} {before.port} {now.host} {now.port}"
                 self._deliver([Publication(SWITCH_MASTER, text.encode())])
+
+    def _announce_down(self, nodes: ReplicationView, master: Address) -> None:
+        """Publish +sdown, but not to patterns such as `*`, which are meant for a program's data."""
+        before, self._down = self._down, {*nodes.down.values()}
+        for at, name in product(sorted(self._down - before, key=str), nodes.names):
+            text = f"slave {at} {at.host} {at.port} @ {name} {master.host} {master.port}".encode()
+            self._send(self._all[CHANNEL].get(SDOWN, ()), [b"message", SDOWN, text])
+            for pattern, subscribers in self._matching(SDOWN).items():
+                if b"sdown" in pattern:
+                    self._send(subscribers, [b"pmessage", pattern, SDOWN, text])
 
     # -- counts, also of other members --
 

@@ -13,12 +13,20 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Replica, Slot, View
+from comitia.kernel.leases import LeasingReplica
 from comitia.node.admin import admin_requests, fault_tolerance
+from comitia.node.transport.peer_status import SILENT_S
+from comitia.quorums.rules import system_in
+from comitia.system import time
 from comitia.system.addresses import Address
 
 if TYPE_CHECKING:
     from comitia.node.admin.metrics import Metrics
     from comitia.node.host import Host
+
+MIN_ELECTION_S = 2.0
+ELECTION_TIMEOUTS = 4
+"""Members notice a failure within two election timeouts, and a split vote takes two more."""
 
 
 class ClusterInfo:
@@ -72,6 +80,12 @@ class ClusterInfo:
         """
         return self._host.peers.served_by(frontend)
 
+    @property
+    def last_redis_addresses(self) -> dict[NodeId, Address]:
+        """The Redis address that each other member has last reported, reachable or not."""
+        reports = self._host.peers.reports
+        return {id: at for id in self.members if id in reports and (at := reports[id].served)}
+
     # -- the log and its leader --
 
     @property
@@ -83,6 +97,24 @@ class ClusterInfo:
     def applied(self) -> Slot:
         """The last slot of the log that this member has applied."""
         return self._host.applied
+
+    @property
+    def last_leader(self) -> NodeId | None:
+        """The last leader that this member has known since its start."""
+        return self._host.last_leader
+
+    @property
+    def reported_leaders(self) -> dict[NodeId, NodeId]:
+        """The leader that each peer reports, or 0 if it has none; silent peers are missing."""
+        reports = self._host.peers.recent_reports
+        return {id: each.leader for id, each in reports.items() if each.leader is not None}
+
+    @property
+    def election_s(self) -> float:
+        """How long an ordinary election may take."""
+        node = self._host.node
+        timeout_ms = node.lease_timeout_ms if isinstance(node, LeasingReplica) else 0
+        return max(MIN_ELECTION_S, ELECTION_TIMEOUTS * timeout_ms / 1000)
 
     def may_lead(self, id: NodeId) -> bool:
         """Return whether an operator may transfer the leadership to member `id`."""
@@ -131,6 +163,29 @@ class ClusterInfo:
     def is_available(self, service: str, peer: NodeId) -> bool:
         """Return whether `peer` can serve the clients of `service`, as far as it has reported."""
         return service not in self._host.peers.unavailable_at(peer)
+
+    @property
+    def outage_since_s(self) -> float | None:
+        """Since when this member hears no leader, or its disk blocks writes; otherwise None."""
+        host = self._host
+        if host.outage_since_s is not None or self.view.leader in (None, self.id):
+            return host.outage_since_s
+        # A backup of Viewstamped Replication keeps its primary until a quorum replaces that.
+        is_silent = time.monotonic() - host.leader_reported_s > SILENT_S
+        return host.leader_reported_s if is_silent else None
+
+    @property
+    def reaches_quorum(self) -> bool:
+        """Whether this node is a member, and could commit together with the peers that answer."""
+        answering = {self.id, *self._host.peers.recent_reports}
+        return self.id in self.members and system_in(self.view).is_write_quorum(answering)
+
+    def takes_writes(self, id: NodeId) -> bool:
+        """Return whether node `id` is a member that stores and applies writes, as far as known."""
+        if id == self.id:
+            return id in self.members and self._host.write_refusal is None
+        report = self._host.peers.reports.get(id)
+        return report is not None and report.is_member and not (report.disk or report.stuck)
 
     def is_healthy(self, id: NodeId) -> bool:
         """Return whether member `id` answers, has caught up with the log, and can write."""

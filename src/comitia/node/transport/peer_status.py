@@ -98,6 +98,8 @@ class PeerReport(Record):
     """Whether `certificate_expiry_s` is that of an authority."""
     feature_levels: MemberLevels | None = None
     """None from a version without the setting `feature_level`."""
+    leader: NodeId | None = None
+    """The sender's leader; 0 if it knows none, and None from a version that does not report it."""
 
     def serves(self, service: str) -> bool:
         """Return whether `service` is neither damaged nor stalled at the sender."""

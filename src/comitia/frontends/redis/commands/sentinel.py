@@ -1,7 +1,9 @@
 """ROLE, WAIT and SENTINEL, by which Redis clients find the leader and follow a failover.
 
 Every member acts as a sentinel on its ordinary port.  During an election, a client that asks for
-the master waits for the result, for up to `ELECTION_S`.
+the master waits for the result, for up to `ELECTION_S`.  Afterwards the member guesses.  If it
+cannot even guess, it closes the connection: many clients take an error or null as final, but ask
+the next sentinel if one is down.
 """
 
 from __future__ import annotations
@@ -18,12 +20,15 @@ from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.system import time
+from comitia.wire.redis.encoder import EncodedReply
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
 
 ELECTION_S = 2.0
 """How long a client that asks for the master waits for an election."""
+GUESS_DELAY_S = 0.1
+"""A guess takes at least this long, or clients would spin while the guessed member is down."""
 POLL_S = 0.02
 _NO_SUCH = Failure("ERR No such master with that name")
 _NO_TIME = Failure("ERR timeout is not an integer or out of range")
@@ -86,18 +91,31 @@ commands.help("SENTINEL", since="6.2.0")
 
 
 def _after_election(
-    connection: ClientState, reply_for: Callable[[ReplicationView], Reply]
+    connection: ClientState, reply_for: Callable[[ReplicationView], Reply], guesses: bool = True
 ) -> Action:
     """Return an action that replies with `reply_for(view)` as soon as there is a leader.
 
-    `view` is the client's `ReplicationView`.  After `ELECTION_S`, the reply is sent even without a
-    leader.
+    `view` is the client's `ReplicationView`.  If the election takes too long, that view has a
+    guessed master, or none unless `guesses`.
     """
     nodes = connection.nodes
     if nodes.leader is not None:
         return reply_for(nodes)
-    end_s = time.monotonic() + ELECTION_S
-    return DeferredReply(partial(_poll_leader, connection, reply_for, end_s), reply_for(nodes))
+    cluster, now_s = connection.server.cluster, time.monotonic()
+    elected_s = (cluster.outage_since_s or now_s) + cluster.election_s
+    if not cluster.has_log or cluster.id not in cluster.members:
+        elected_s = now_s
+    end_s = min(max(elected_s, now_s + GUESS_DELAY_S), now_s + ELECTION_S)
+
+    def answer(nodes: ReplicationView) -> Reply:
+        if guesses:
+            nodes.guess_master()
+            if nodes.leader is None:
+                connection.closing = True
+                return EncodedReply(b"")
+        return reply_for(nodes)
+
+    return DeferredReply(partial(_poll_leader, connection, answer, end_s), reply_for(nodes))
 
 
 def _poll_leader(
@@ -121,7 +139,7 @@ def _instance_fields(
     nodes: ReplicationView, id: NodeId, name: str, flags: str
 ) -> dict[str, object]:
     """Return the fields that SENTINEL reports for every member, whatever its role."""
-    at = nodes.addresses[id]
+    at = nodes.known_addresses[id]
     return {
         "name": name,
         "ip": at.host,
@@ -148,7 +166,7 @@ def _master(nodes: ReplicationView, name: str) -> Reply:
             "role-reported-time": 0,
             "config-epoch": 0,
             "num-slaves": len(nodes.replicas),
-            "num-other-sentinels": len(nodes.addresses) - 1,
+            "num-other-sentinels": len(nodes.known_addresses) - 1,
             "quorum": nodes.min_replicas + 1,
             "failover-timeout": int(1000 * ELECTION_S),
             "parallel-syncs": 1,
@@ -246,9 +264,14 @@ def sentinels(connection: ClientState, args: Args) -> Action:
     if not nodes.known_as(args[2]):
         return _NO_SUCH
     facts = {"last-hello-message": 0, "voted-leader": "?", "voted-leader-epoch": 0}
+    nodes.guess_master()
+    flags = {
+        id: "sentinel" if id in nodes.addresses else "s_down,sentinel,disconnected"
+        for id in nodes.known_addresses
+    }
     return [
-        _encode_fields(_instance_fields(nodes, id, nodes.run_id(id), "sentinel") | facts)
-        for id in nodes.addresses
+        _encode_fields(_instance_fields(nodes, id, nodes.run_id(id), flags[id]) | facts)
+        for id in flags
         if id != nodes.id
     ]
 
@@ -271,7 +294,7 @@ def ckquorum(connection: ClientState, args: Args) -> Action:
             )
         return f"OK {up} usable Sentinels. Quorum and failover authorization can be reached"
 
-    return _after_election(connection, reply_for)
+    return _after_election(connection, reply_for, guesses=False)
 
 
 @commands.command(
