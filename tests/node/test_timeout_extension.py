@@ -128,7 +128,7 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
     """It was lost while the asker was not linked yet, and clients never stopped writing."""
     protocol = load("viewstamped")
     node = protocol.make(1, (1, 2, 3))
-    links = SimpleNamespace(byzantine=False, peer_is_sending=lambda peer: True)
+    links = SimpleNamespace(byzantine=False, is_congested_from=lambda peer: True)
     host = cast(
         Host,
         SimpleNamespace(
@@ -226,8 +226,8 @@ def test_who_is_waited_for(
     node.leader_id = leader
     links = SimpleNamespace(
         byzantine=False,
-        peer_is_sending=arriving.__contains__,
-        peer_is_receiving=taking.__contains__,
+        is_congested_from=arriving.__contains__,
+        is_congested=lambda id: id in arriving or id in taking,
         peer_is_busy=writing.__contains__,
     )
     host = cast(

@@ -34,15 +34,17 @@ from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_audit import ReplyAudit
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.bft.request_cost import EXCESSIVE
-from comitia.kernel import BYTES_A_MS, NodeId
+from comitia.bft.transfer_times import TransferTimer, TransferTimes
+from comitia.kernel import NodeId
 from comitia.kernel.codec import MALFORMED
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.flow_control import FlowControl
+from comitia.node.flow_control import SLOWEST_BYTES_A_MS, FlowControl
 from comitia.node.transport import frames
+from comitia.node.transport.links import PeerLinks
 from comitia.protocols.pbft.limits import LARGEST_BATCH, LARGEST_OPERATION
 from comitia.service.batching.linger import PAUSE_S, GatewayLinger
 from comitia.service.batching.pending import PendingBatch
@@ -138,11 +140,13 @@ class Gateway:
         replicas: ReplicaTransport,
         timeout_ms: int = TIMEOUT_MS,
         witnesses: int = 0,
+        links: PeerLinks | None = None,
     ) -> None:
         """Create the PBFT client with the ID `client`, for the replicas `members`.
 
         A command times out after `timeout_ms`, plus a transfer time that grows with its size.
-        Commands wait until `witnesses` replicas have reported the same membership.
+        Commands wait until `witnesses` replicas have reported the same membership.  With the
+        `links` that `replicas` uses, retries follow the measured transfer times.
         """
         self.client, self._replicas = client, replicas
         self._replica_set = ReplicaSet(members, witnesses)
@@ -155,7 +159,10 @@ class Gateway:
         self._send: Callable[[], None] = lambda: None
         self._votes = ReplyQuorum(self.needed)
         self._audit = ReplyAudit(replicas.ask)
-        self._reads = ReadOnlyRequests(self._replica_set, replicas.ask, self._answer, self._order)
+        self._times = TransferTimes(self._replica_set, links)
+        self._reads = ReadOnlyRequests(
+            self._replica_set, self._times, replicas.ask, self._answer, self._order
+        )
         self._incarnation, self._sequence = 0, 0
         self._registered = False
         """Whether the replicas have acknowledged this incarnation (this run of the client)."""
@@ -165,10 +172,10 @@ class Gateway:
         """The feature level that each replica has reported."""
         self._scheduled = False  # `_turn` is scheduled
         self._heard = False  # replicas have answered since the last `_turn`
-        self._retry_timer: asyncio.TimerHandle | None = None
+        self._retry_timer = TransferTimer(self._times, self._repeat)
         self._confirm_timer: asyncio.TimerHandle | None = None
         self._pause_s, self._request_bytes = RETRY_S, 0
-        """The delay before the request is resent, and its size times the number of replicas."""
+        """The delay before the request is resent, and its size."""
         self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
         self.answered = self.repeated = self.given_up = self._reply_bytes = 0
 
@@ -358,10 +365,10 @@ class Gateway:
         self._sequence, self._pause_s = sequence, RETRY_S
         self._count_anew()
         self._audit.expect(self._timestamp)
-        self._request_bytes = len(operation) * len(self._replica_set.members)
+        self._request_bytes = len(operation)
         self._send = self._replicas.request(self.client, self._timestamp, operation)
         self._send()
-        self._repeat_later(self._request_bytes)
+        self._repeat_later()
 
     def _count_anew(self) -> None:
         """Forget the replies so far, and count by the thresholds of the present membership."""
@@ -372,16 +379,12 @@ class Gateway:
     def _timestamp(self) -> int:
         return timestamp(self._incarnation, self._sequence)
 
-    def _repeat_later(self, weight: int) -> None:
-        """Schedule a retry of the request in flight.
-
-        The delay is extended by the time needed to transfer `weight` bytes, since resending during
-        a long transfer would only slow it down.
-        """
-        if self._retry_timer is not None:
-            self._retry_timer.cancel()
-        pause_s = self._pause_s + weight / BYTES_A_MS / 1000
-        self._retry_timer = asyncio.get_running_loop().call_later(pause_s, self._repeat)
+    def _repeat_later(self) -> None:
+        """Schedule a retry, for when the request in flight or its agreed reply is overdue."""
+        if self._votes.agreed:
+            self._retry_timer.start(self._pause_s, self._times.reply_s, self._votes.size)
+        else:
+            self._retry_timer.start(self._pause_s, self._times.request_s, self._request_bytes)
 
     def _repeat(self) -> None:
         """Retry the request in flight after a timeout, since the request or its reply may have been
@@ -396,18 +399,28 @@ class Gateway:
             self._fetch()
             return
         self._send()
-        self._replicas.ask(encode(ReplicaQuery(self._timestamp)))
+        if self._votes.disagree:
+            self._ask_for_replies(self._replicas.connected)
+        else:  # the digests may be on their way, and each replica would add a whole copy
+            self._replicas.ask(encode(ReplicaQuery(self._timestamp, digest_suffices=True)))
         # The membership may have changed, and votes of unknown replicas do not count.
         self.ask_who()
-        self._repeat_later(self._request_bytes)
+        self._repeat_later()
 
     def _fetch(self) -> None:
         """Ask another replica for the full replies to the request in flight.
 
         Enough replicas have agreed on the digest of these replies, but none has sent their content.
         """
-        self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._votes.next_replier())
-        self._repeat_later(self._votes.size)
+        replier = self._votes.next_replier()
+        self._ask_for_replies((replier,) if replier else self._replicas.connected)
+        self._repeat_later()
+
+    def _ask_for_replies(self, replicas: Collection[NodeId]) -> None:
+        """Ask those of `replicas` for the full replies whose connections carry no reply yet."""
+        for id in replicas:
+            if not self._times.is_arriving(id):
+                self._replicas.ask(encode(ReplicaQuery(self._timestamp)), id)
 
     def on_told(self, src: NodeId, payload: bytes) -> None:
         """Handle an encoded `ReplicaReply` from replica `src`."""
@@ -452,7 +465,7 @@ class Gateway:
             if not agreed and self._replica_set.is_suspected(self._sequence):
                 self._fetch()
             elif not agreed:
-                self._repeat_later(self._votes.size)
+                self._repeat_later()
         elif (newest := self._votes.ended) is not None:
             self._on_newer_incarnation(max(newest, self._incarnation))
         elif self.reports_disagreement:
@@ -555,7 +568,7 @@ class Gateway:
         self._wake()
 
     def _end(self) -> PendingBatch:
-        assert self._in_flight is not None and self._retry_timer is not None
+        assert self._in_flight is not None
         batch, self._in_flight = self._in_flight, None
         self._retry_timer.cancel()
         return batch
@@ -621,14 +634,15 @@ class Gateway:
     def _is_late(self, batch: PendingBatch) -> bool:
         """Return whether `batch` has timed out.
 
-        While a quorum of replicas is connected, the timeout is extended by an estimated transfer
-        time.  The estimate counts the bytes of `batch`, of the batches queued ahead of it, and of
-        the reply to the request in flight.
+        While a quorum of replicas is connected, the timeout is extended by the transfer time on
+        the slowest supported line.  That counts the bytes of `batch`, of the batches queued ahead
+        of it, and of the replies in flight.
         """
         late_ms = _now_ms() - batch.since_ms - self.intake.deadline_ms
         if late_ms > 0 and len(self._replicas.connected) >= self._replica_set.quorum:
             requests = (batch.bytes_ahead + batch.size) * len(self._replica_set.members)
-            late_ms -= (requests + self._votes.size) // BYTES_A_MS
+            replies = self._votes.size * self.needed + self._reads.awaited_bytes
+            late_ms -= (requests + replies) // SLOWEST_BYTES_A_MS
         return late_ms > 0
 
     def _fail_timed_out(self) -> None:

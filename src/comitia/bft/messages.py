@@ -56,6 +56,8 @@ class ReplicaQuery(Record):
     """
     wants_signature_of: _ReplyDigest = b""
     """The digest of a reply to `timestamp`, whose deferred attestation the replica should send."""
+    digest_suffices: bool = False
+    """Whether the replica should repeat only the digest of long replies."""
 
 
 MEMBERSHIP_QUERY = 0

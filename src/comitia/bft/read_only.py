@@ -9,14 +9,14 @@ go through consensus like writes.
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 
 from comitia.bft.messages import ReplicaQuery, ReplicaReply, encode
 from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_quorum import ReplyQuorum
-from comitia.kernel import BYTES_A_MS, NodeId
+from comitia.bft.transfer_times import TransferTimer, TransferTimes
+from comitia.kernel import NodeId
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
 from comitia.node.transport import frames
@@ -33,6 +33,7 @@ class ReadOnlyRequests:
     def __init__(
         self,
         replica_set: ReplicaSet,
+        times: TransferTimes,
         ask: Callable[[bytes], None],
         answer: Callable[[PendingBatch, Sequence[Reply]], None],
         order: Callable[[PendingBatch], None],
@@ -50,7 +51,7 @@ class ReadOnlyRequests:
         self._replicas = 0
         self._number = 0
         self._votes = ReplyQuorum(replica_set.quorum)
-        self._timer: asyncio.TimerHandle | None = None
+        self._times, self._timer = times, TransferTimer(times, self._on_timeout)
         self.answered = self.reply_bytes = 0
 
     def add(
@@ -69,6 +70,11 @@ class ReadOnlyRequests:
     def due(self) -> bool:
         """Return whether reads are waiting and no query is in flight."""
         return bool(self.waiting) and self._asked is None
+
+    @property
+    def awaited_bytes(self) -> int:
+        """The size of the reply to the query in flight, once its digest is agreed."""
+        return 0 if self._asked is None else self._votes.size
 
     def begin(self, replicas: int, time_ms: int) -> None:
         """Broadcast the first batch of reads as one read-only query.
@@ -97,10 +103,7 @@ class ReadOnlyRequests:
 
         The timeout is extended by the time needed to transfer `size` bytes.
         """
-        if self._timer is not None:
-            self._timer.cancel()
-        pause_s = AGREEMENT_TIMEOUT_S + size / BYTES_A_MS / 1000
-        self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timeout)
+        self._timer.start(AGREEMENT_TIMEOUT_S, self._times.reply_s, size)
 
     def on_told(self, src: NodeId, reply: ReplicaReply) -> None:
         """Count the reply of replica `src` to the read-only query in flight.
@@ -133,7 +136,5 @@ class ReadOnlyRequests:
     def _end(self) -> PendingBatch:
         assert self._asked is not None
         batch, self._asked = self._asked, None
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
         return batch

@@ -93,7 +93,7 @@ class ReplicaLinks(LinkOwner):
             identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring, owner=self
         )
         self.gateway = Gateway(
-            ring.id, self._members, self, settings.timeout_ms, settings.witnesses
+            ring.id, self._members, self, settings.timeout_ms, settings.witnesses, self.links
         )
 
     def start(self) -> None:

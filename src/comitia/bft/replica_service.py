@@ -303,7 +303,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             at = timestamp(batch.incarnation, batch.sequence)
             if self._gathering is not None:
                 self._gathering.answered(batch.origin, at)
-            self._send_result(batch.origin, at, False)
+            self._send_result(batch.origin, at)
 
     # Leases: see `replica_votes.py`.
 
@@ -391,7 +391,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             self.host.wake()
         else:
             self._charge_query(src, ask.timestamp)
-            self._send_result(src, ask.timestamp, True)
+            self._send_result(src, ask.timestamp, fully=not ask.digest_suffices)
 
     def _charge_query(self, client: NodeId, timestamp: int) -> None:
         """A short query makes this replica encode and hash all replies to a request again."""
@@ -456,10 +456,11 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
             packed = encode(Membership(configuration.epoch, members))
             self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
-    def _send_result(self, client: NodeId, timestamp: int, fully: bool) -> None:
+    def _send_result(self, client: NodeId, timestamp: int, fully: bool | None = None) -> None:
         """Send `client` the cached replies to its request with this `timestamp`.
 
-        Unless `fully` is true, only the designated replier sends more than the digest of long ones.
+        `fully` says whether to send more than the digest of long ones; by default, only the
+        designated replier does.
         Nothing is sent if the request has not been executed yet.  If the client has opened a newer
         session since that request, it gets the new session's number (incarnation) instead of
         replies.
@@ -474,7 +475,8 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         vote = next((each.vote for each in early if each.timestamp == timestamp), b"")
         # A replica that was restored from a snapshot lacks long replies, and must not sign that.
         is_original = replies is not None and NOT_KEPT not in replies[:1]
-        fully = fully or len(packed) <= SMALL_REPLY_BYTES or self._is_replier(sequence)
+        if fully is None:
+            fully = len(packed) <= SMALL_REPLY_BYTES or self._is_replier(sequence)
         self._send(client, timestamp, packed, fully, newest, vote, is_original)
 
     def _send_receipt(self, client: NodeId, timestamp: int) -> None:

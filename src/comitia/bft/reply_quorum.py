@@ -100,6 +100,11 @@ class ReplyQuorum:
         """
         return bool(self._right)
 
+    @property
+    def disagree(self) -> bool:
+        """Whether 2f + 1 replicas have answered, and yet no digest is agreed."""
+        return not self._right and len(self._answers) >= 2 * self._needed - 1
+
     def next_replier(self) -> NodeId:
         """Choose a replica from which to fetch the full replies, when only their digest has been
         agreed on.

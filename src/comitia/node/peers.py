@@ -197,6 +197,12 @@ class Peers:
         return self._links.inbound_count
 
     @property
+    def is_transferring(self) -> bool:
+        """Whether a large message is moving between this member and another."""
+        links = self._links
+        return any(links.peer_is_sending(id) or links.peer_is_receiving(id) for id in self._members)
+
+    @property
     def round_trip_ms(self) -> float:
         """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
         return min(self._links.rtt_ms.values(), default=0.0)

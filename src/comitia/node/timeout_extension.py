@@ -6,7 +6,8 @@ reports both to its peers as being busy (see `NodeState.report_busy`).
 
 So a follower postpones the `Protocol.failure_timers` while a message from the leader is
 still arriving, or the leader is busy.  A leader, or a node that knows no leader, postpones them
-while any voter is busy, or is transferring a large message to or from this node.
+while any voter is busy, or is transferring a large message to or from this node.  On a slow line,
+both also wait for the router's queue to empty, which delays every connection of a machine.
 
 A retransmission timer is postponed for at most `MAX_RETRY_DELAY_S`: under load some message is
 always arriving, and the request or its answer may have been lost.  If members may be Byzantine, a
@@ -57,8 +58,5 @@ def should_postpone(
     if links.byzantine:
         return False  # a peer that sends byte by byte would never time out
     if node.leader not in (None, local.id):
-        return links.peer_is_sending(node.leader) or links.peer_is_busy(node.leader)
-    return any(
-        links.peer_is_sending(peer) or links.peer_is_receiving(peer) or links.peer_is_busy(peer)
-        for peer in local.view.voters
-    )
+        return links.is_congested_from(node.leader) or links.peer_is_busy(node.leader)
+    return any(links.is_congested(peer) or links.peer_is_busy(peer) for peer in local.view.voters)

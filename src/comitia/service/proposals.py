@@ -3,6 +3,10 @@
 A batch without an answer is sent again unchanged: the state machine skips duplicates, so the batch
 cannot take effect twice (`comitia.machines.exactly_once`).
 
+A large batch may only be slow, on the connection to the leader or on those from it.  So the member
+first sends a *probe*: an empty batch with a sequence number that never has its turn.  A probe takes
+the same path in the same order, so if it reaches the log without the batch, the batch is lost.
+
 Heartbeats and votes share disks and connections with batches.  So there are two limits on the bytes
 in flight: each member limits its own batches, and the leader limits the batches of all members
 together.  More batches would not be decided sooner, and could delay heartbeats until the leader is
@@ -27,8 +31,9 @@ from comitia.machines.exactly_once import (
     with_timestamp,
 )
 from comitia.machines.reply import Reply
-from comitia.machines.state_machine import RenewalClassifier
-from comitia.node.flow_control import FlowControl
+from comitia.machines.state_machine import Command, RenewalClassifier
+from comitia.node.flow_control import SLOWEST_BYTES_A_MS, TICK_S, FlowControl
+from comitia.node.transport.in_flight import LARGE_BYTES
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.gathering import Gathering
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
@@ -42,6 +47,11 @@ MAX_PROPOSED = 4 << 20
 """The most bytes of undecided proposals at the leader, unless a single batch is longer."""
 STUCK_S = 1.0
 """After this long without a decision, proposals may be lost, and stop counting for the limit."""
+FIRST_PROBE = 1 << 60
+"""The sequence number of a member's first probe; no batch gets so far."""
+EXTENSION_MS = round(2 * TICK_S * 1000)
+"""What each tick of a transfer adds to a timeout: the transfers to other members may take longer.
+"""
 
 _FORWARD, _REFUSED = b"F", b"R"  # the first byte of messages between services
 
@@ -86,6 +96,7 @@ class ProposalQueue:
         """Whether all unanswered batches must be sent again in the next turn."""
         self._incarnation = 0  # chosen when the first batch is made
         self._next_sequence = 1  # the sequence number of the next batch
+        self._next_probe = FIRST_PROBE
         self._resend_after_ms = 0  # the earliest time for the next `resend_all`
         self._sent_bytes = 0  # bytes in `batches`
         self._proposed_bytes = 0  # bytes proposed here for all members, and not decided yet
@@ -113,10 +124,20 @@ class ProposalQueue:
                 self._proposed_bytes = 0
                 if self.leader == self._member.id:
                     self.held.clear()  # every member sends its batches to the next leader
+            # The new leader may have the batches in its log already.
+            probes = not self.resend_all and self._is_bulk_under_way()
             self.leader = leader
             self.resend_all = False
+            if probes:
+                self.batches[0].sends = 0
+                self._probe(self._member.now_ms())
             for outgoing in self.batches:
-                self._send(outgoing)
+                if not (probes and outgoing.copies):
+                    self._send(outgoing)
+
+    def _is_bulk_under_way(self) -> bool:
+        """Return whether the sent batches have been on a slow line, where copies cost much."""
+        return any(outgoing.copies and outgoing.extension_ms for outgoing in self.batches)
 
     @property
     def has_room(self) -> bool:
@@ -138,20 +159,22 @@ class ProposalQueue:
 
     def _send(self, outgoing: InFlightBatch) -> None:
         """Send a copy of `outgoing` to the leader.  If there is none, `follow` sends it later."""
-        if (leader := self.leader) is None:
-            return
-        outgoing.sent(now_ms := self._member.now_ms())
-        value = self.sessions.encode(
-            Batch(
-                self._member.id,
-                self._incarnation,
-                outgoing.sequence,
-                self.batches[0].sequence,
-                now_ms,
-                outgoing.pending.commands,
-            )
-        )
-        self.forward(leader, value)
+        if self.leader is not None:
+            outgoing.sent(now_ms := self._member.now_ms(), self._next_probe)
+            value = self._encode(outgoing.sequence, now_ms, outgoing.pending.commands)
+            self.forward(self.leader, value)
+
+    def _probe(self, now_ms: int) -> None:
+        """Find out whether the oldest batch is lost; `on_not_executed` gets the answer."""
+        if self.leader is not None:
+            self.batches[0].retry_later(now_ms)
+            self.forward(self.leader, self._encode(self._next_probe, now_ms, ()))
+            self._next_probe += 1
+
+    def _encode(self, sequence: int, now_ms: int, commands: Sequence[Command]) -> bytes:
+        finished = self.batches[0].sequence
+        batch = Batch(self._member.id, self._incarnation, sequence, finished, now_ms, commands)
+        return self.sessions.encode(batch)
 
     def forward(self, leader: NodeId, value: bytes) -> None:
         """Let `leader`, which may be this member, propose `value`.  It may be lost."""
@@ -211,7 +234,7 @@ class ProposalQueue:
 
     def resend_overdue(self, now_ms: int) -> None:
         """Resend every in-flight batch that was refused.  Also resend the oldest in-flight batch if
-        its answer is overdue.
+        its answer is overdue, or a probe if it is large.
         """
         for outgoing in list(self.batches):
             if outgoing.refused:
@@ -219,7 +242,21 @@ class ProposalQueue:
         # Resending the oldest is enough.  If it was lost, the later ones are rejected as EARLY,
         # which resends them; if the cluster is only slow, more copies would make it slower.
         if self.batches and self.batches[0].resend_ms < now_ms:
-            self._send(self.batches[0])
+            if self.batches[0].pending.size < LARGE_BYTES:
+                self._send(self.batches[0])
+            else:
+                self._probe(now_ms)
+
+    def extend_timeouts(self) -> None:
+        """At each tick, give large batches and those behind them more time while data moves."""
+        if self._sent_bytes < LARGE_BYTES or not self._member.peers.is_transferring:
+            return
+        view, size = self._member.view, 0
+        copies = len(view.voters) + len(view.learners)
+        for outgoing in self.batches:
+            size += outgoing.pending.size
+            longest_ms = size * copies // SLOWEST_BYTES_A_MS
+            outgoing.extension_ms += max(0, min(EXTENSION_MS, longest_ms - outgoing.extension_ms))
 
     def _on_forward(self, src: NodeId, payload: bytes) -> None:
         """Hold the batch that `src` has forwarded, to propose it."""
@@ -254,6 +291,8 @@ class ProposalQueue:
                 self.batches[index].copies -= 1
                 self.batches[index].refused = True
                 mark("batch.refused")
+            elif sequence >= self.batches[0].first_probe >= FIRST_PROBE:
+                self.batches[0].resend_ms = self.batches[0].sends = 0  # at the next tick
 
     def take(self, batch: Batch) -> PendingBatch | None:
         """Remove and return the `PendingBatch` whose clients wait for the decided `batch`.
@@ -284,13 +323,23 @@ class ProposalQueue:
         """
         if batch.incarnation != self._incarnation:
             return
-        if status is BatchStatus.EARLY and self._member.now_ms() >= self._resend_after_ms:
-            # An earlier batch is lost: send all again, in order, but not for each early one.
-            self._resend_after_ms = self._member.now_ms() + RESEND_MS
-            mark("batch.out-of-order")
-            self.resend_all = True
-        elif status is BatchStatus.OUTDATED:
+        if status is BatchStatus.OUTDATED:
             self._renumber()
+        elif status is BatchStatus.EARLY and self.batches:
+            self._on_early(batch.sequence)
+
+    def _on_early(self, sequence: int) -> None:
+        """Handle a batch or a probe that has reached the log before the oldest batch."""
+        if sequence >= FIRST_PROBE:
+            self.resend_all |= sequence >= self.batches[0].first_probe
+        elif (now_ms := self._member.now_ms()) >= self._resend_after_ms:
+            # An earlier batch is lost: send all again, in order, but not for each early one.
+            self._resend_after_ms = now_ms + RESEND_MS
+            mark("batch.out-of-order")
+            if self._sent_bytes < LARGE_BYTES or self.batches[0].sends == 1:
+                self.resend_all = True
+            else:  # this may be an old copy, and the new ones are on their way
+                self._probe(now_ms)
 
     def _renumber(self) -> None:
         """Renumber the unanswered batches under a new incarnation, and send them again.

@@ -551,6 +551,7 @@ class ReplicatedService(BaseService):
         if self.local.is_outside:
             cutoff_ms = now_ms + 1  # all others time out now, since waiting would not help
             refusal = NO_MEMBER
+        self._proposals.extend_timeouts()
         self._writes.time_out(sent_cutoff_ms, cutoff_ms, refusal)
         self._proposals.resend_overdue(now_ms)
         self._reads.tick(now_ms, cutoff_ms, refusal)

@@ -250,7 +250,7 @@ class Writes:
         fails_with_previous = not_executed = False
         while batches:
             oldest = batches[0]
-            batch_cutoff_ms = sent_cutoff_ms if oldest.copies else cutoff_ms
+            batch_cutoff_ms = sent_cutoff_ms - oldest.extension_ms if oldest.copies else cutoff_ms
             if not fails_with_previous and oldest.pending.since_ms >= batch_cutoff_ms:
                 break
             # Behind a batch that is never executed, no copy that was sent so far can be the next.

@@ -340,7 +340,7 @@ def test_a_lost_p2a_is_sent_again_by_the_second_heartbeat() -> None:
 
 
 @pytest.mark.heavy
-def test_a_large_command_and_what_waits_behind_it_have_the_time_to_arrive() -> None:
+def test_a_large_command_is_repeated_once_a_later_heartbeat_is_answered() -> None:
     world = PaxosWorld()
     size = 5 * BYTES_A_MS * world.nodes[1].options.heartbeat_ms
     world.propose(1, "a" * size, settle=False)
@@ -352,7 +352,7 @@ def test_a_large_command_and_what_waits_behind_it_have_the_time_to_arrive() -> N
         repeated.append([m.first for m in world.proposals(P2a, to=2)])
         world.lose(P2a)
         world.settle()
-    assert repeated == [*[[]] * 6, [1, 2], *[[]] * 5, [1, 2], []]
+    assert repeated == [[], [1, 2]] * 7
 
 
 def test_what_may_still_be_on_its_way_is_not_sent_again() -> None:

@@ -107,7 +107,7 @@ def test_a_prepare_that_was_lost_is_sent_again_by_the_commit_timer() -> None:
     assert world.values(2) == ["a"]
 
 
-def test_a_large_op_and_what_waits_behind_it_have_the_time_to_arrive() -> None:
+def test_a_large_op_is_repeated_once_a_later_heartbeat_is_answered() -> None:
     world = VR()
     size = 5 * BYTES_A_MS * world.nodes[1].options.commit_ms
     world.propose(1, "a" * size, settle=False)
@@ -117,7 +117,7 @@ def test_a_large_op_and_what_waits_behind_it_have_the_time_to_arrive() -> None:
         world.settle()
         world.fire(1, "commit", settle=False)
         repeated.append(bool(world.find(Prepare, to=2)))
-    assert repeated == [*[False] * 6, True, False, False]
+    assert repeated == [False, *[True] * 8]
 
 
 def test_what_may_still_be_on_its_way_is_not_sent_again() -> None:

@@ -50,7 +50,7 @@ def test_a_view_change_that_carries_much_has_the_time_to_arrive() -> None:
     world.deliver(*world.find(StartViewChange))  # of n2
     assert world.find(DoViewChange, src=3)
     options = world.nodes[3].options
-    assert world.timers[3]["resend"][0] >= 400 + options.commit_ms
+    assert world.timers[3]["resend"][0] == 2 * options.commit_ms  # the transport suppresses copies
     assert world.timers[3]["view-change"][0] >= 400 + options.view_change_timeout_ms
 
 

@@ -49,8 +49,8 @@ class InFlight:
         self._pinged: deque[_Group] = deque()
         self._acknowledged: list[_Group] = []
         self.unacknowledged_bytes = 0
-        self.last_transfer = 0, 0.0
-        """The bytes that the peer has last acknowledged, and the seconds that they took."""
+        self.last_transfer_s = 0.0
+        """How long the last acknowledged messages took."""
 
     def carries(self, key: Hashable, now_s: float) -> bool:
         """Return whether a message with `key` must be suppressed."""
@@ -88,7 +88,7 @@ class InFlight:
             transfer_s = group.queued_s + now_s - group.ping_us / 1e6
             group.expiry_s = now_s + min(max(HOLD_FACTOR * transfer_s, MIN_HOLD_S), MAX_HOLD_S)
             self.unacknowledged_bytes -= group.size
-            self.last_transfer = group.size, transfer_s
+            self.last_transfer_s = transfer_s
             self._acknowledged.append(group)
 
     def expire(self, now_s: float) -> None:

@@ -41,6 +41,7 @@ from comitia.node.transport.in_flight import LARGE_BYTES
 from comitia.node.transport.newcomers import Newcomers
 from comitia.node.transport.peer_connection import (
     HANDSHAKE_TIMEOUT_S,
+    MAX_ROUTER_QUEUE_S,
     InboundConnection,
     OutboundConnection,
     PeerConnection,
@@ -322,6 +323,16 @@ class PeerLinks:
         connection = (self._inbound if self.identity.node > 0 else self._outbound).get(peer)
         return 0 if connection is None else connection.arriving_bytes
 
+    def last_upload_s(self, peer: NodeId) -> float:
+        """Return how long the last large message on the connection to `peer` took, or 0."""
+        outbound = self._outbound.get(peer)
+        return 0.0 if outbound is None else outbound.in_flight.last_transfer_s
+
+    def download_byte_s(self, peer: NodeId) -> float:
+        """As a client, return how long each byte of the last large reply of `peer` took, or 0."""
+        outbound = self._outbound.get(peer)
+        return 0.0 if outbound is None else outbound.download_byte_s
+
     def flush(self) -> None:
         """Send the queued frames, with one write call per connection."""
         for connection in self._unflushed:
@@ -341,6 +352,18 @@ class PeerLinks:
         """
         outbound = self._outbound.get(peer)
         return outbound is not None and is_recent(outbound.last_keepalive_s)
+
+    def is_congested_from(self, peer: NodeId) -> bool:
+        """Return whether bulk data from `peer` is arriving, or may fill a slow line's queue."""
+        inbound, now_s = self._inbound.get(peer), asyncio.get_running_loop().time()
+        is_queued = inbound is not None and now_s < inbound.congested_until_s
+        return is_queued or self.peer_is_sending(peer)
+
+    def is_congested(self, peer: NodeId) -> bool:
+        """Like `is_congested_from`, for both directions."""
+        outbound, now_s = self._outbound.get(peer), asyncio.get_running_loop().time()
+        is_queued = outbound is not None and now_s < outbound.last_keepalive_s + MAX_ROUTER_QUEUE_S
+        return is_queued or self.is_congested_from(peer)
 
     def peer_is_busy(self, peer: NodeId) -> bool:
         """Return whether `peer` has recently reported that it is alive, but busy with its disk or

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import socket
 from collections import deque
 from collections.abc import Callable, Hashable
@@ -33,6 +34,13 @@ PING_BYTES = 8
 """A ping holds its sender's time in microseconds, and the pong repeats it."""
 ACK_DELAY_S = 0.05
 """A ping follows a large message after this time, so that one pong acknowledges many."""
+MEASURED_BYTES = 8 << 10
+"""The time of a shorter transfer says little about the rate of a line."""
+MEASURED_READS = 4
+"""Nor does that of a frame which takes fewer reads: this process may have been busy between them.
+"""
+ROUTER_QUEUE_BYTES, MAX_ROUTER_QUEUE_S = 512 << 10, 1.5
+"""Bulk data fills the queue before a slow line, which then delays all connections by up to this."""
 WRITE_BUFFER_BYTES, SOCKET_UNSENT_BYTES = 16 << 10, 64 << 10
 """With more unsent bytes in the event loop and in the kernel, large frames wait in `SendQueue`."""
 MAX_REASON_BYTES, MAX_NAME_BYTES = 500, 100
@@ -239,7 +247,7 @@ class PeerConnection(asyncio.Protocol):
             self._drain()
 
     def _drain(self) -> None:
-        """Write from the send queue until the socket takes no more."""
+        """Write one fragment's worth of the send queue; other connections then have their turn."""
         raise NotImplementedError
 
     def close(self) -> None:
@@ -263,6 +271,9 @@ class InboundConnection(PeerConnection):
         """The disk id of the peer; None if its version has no disk identities."""
         self.partial_frame_s = self._keepalive_sent_s = 0.0
         """When data last arrived that left a frame incomplete."""
+        self.congested_until_s = 0.0
+        """Until when the peer's silence may be due to the queue of a slow line."""
+        self._frame_began_s, self._frame_reads, self._frame_bytes = 0.0, 0, 0
         self._last_pong = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -312,12 +323,23 @@ class InboundConnection(PeerConnection):
         otherwise consider the connection dead.
         """
         if not self._reader.unfinished:
-            self._keepalive_sent_s = self.last_received_s
+            self._keepalive_sent_s, self._frame_reads = self.last_received_s, 0
             return
+        self._measure_frame()
         self.partial_frame_s = self.last_received_s
         if self.last_received_s - self._keepalive_sent_s > KEEPALIVE_INTERVAL_S:
             self._keepalive_sent_s = self.last_received_s
             self._write_unless_full(self._last_pong, frames.HANDSHAKE_LIMIT)
+
+    def _measure_frame(self) -> None:
+        """Estimate the delay of a full queue, from the rate at which a large frame is arriving."""
+        now_s, size = self.last_received_s, self.arriving_bytes
+        if not self._frame_reads or size < self._frame_bytes // 2:  # another frame has begun
+            self._frame_began_s, self._frame_reads = now_s, 0
+        self._frame_reads, self._frame_bytes = self._frame_reads + 1, size
+        if self._frame_reads >= MEASURED_READS and size >= MEASURED_BYTES:
+            delay_s = (now_s - self._frame_began_s) * ROUTER_QUEUE_BYTES / size
+            self.congested_until_s = now_s + min(delay_s, MAX_ROUTER_QUEUE_S)
 
     def _on_relay(self, payload: bytes) -> None:
         assert self.transport is not None
@@ -390,13 +412,14 @@ class OutboundConnection(PeerConnection):
         """Whether the peer takes operators' requests on its peer port."""
         self.lost: asyncio.Future[None] = self._loop.create_future()
         self.last_received_s = self._pinged_s = self._loop.time()
-        self.last_keepalive_s = 0.0
+        self.last_keepalive_s = -math.inf
         """When the peer last said that a large message was still arriving."""
         self._last_pong = b""
         self.in_flight = InFlight()
         self._last_ping_us = 0
         self._is_ack_scheduled = False
         self._blocked_since_s: float | None = None
+        self._frame_began_s = self.download_byte_s = 0.0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports do not inherit from asyncio's.
@@ -412,6 +435,11 @@ class OutboundConnection(PeerConnection):
         self.queue = SendQueue()  # frees the frames at once
         if not self.lost.done():
             self.lost.set_result(None)
+
+    def data_received(self, data: bytes) -> None:
+        if not self._reader.unfinished:
+            self._frame_began_s = self._loop.time()
+        super().data_received(data)
 
     def add(self, frame: bytes, stream: Hashable, key: Hashable) -> bool:
         queue, size, now_s = self.queue, len(frame), self._loop.time()
@@ -435,18 +463,20 @@ class OutboundConnection(PeerConnection):
 
     def _drain(self) -> None:
         assert self.transport is not None
-        queue = self.queue
-        while queue.size and self._blocked_since_s is None and not self.transport.is_closing():
-            parts, size = [], 0
-            while queue.size and size < queue.fragment_bytes:
-                data, frame = queue.take()
-                parts.append(data)
-                size += len(data)
-                if frame is not None and frame.key is not None:
-                    self._on_written(frame.key, len(frame.data), self._loop.time() - frame.since_s)
-            self.transport.write(b"".join(parts))
-            if size >= queue.fragment_bytes and not self.buffered_bytes():
-                queue.adapt(0.0)
+        if self._blocked_since_s is not None or self.transport.is_closing():
+            return
+        queue, parts, size = self.queue, [], 0
+        while queue.size and size < queue.fragment_bytes:
+            data, frame = queue.take()
+            parts.append(data)
+            size += len(data)
+            if frame is not None and frame.key is not None:
+                self._on_written(frame.key, len(frame.data), self._loop.time() - frame.since_s)
+        self.transport.write(b"".join(parts))
+        if size >= queue.fragment_bytes and not self.buffered_bytes():
+            queue.adapt(0.0)
+        if queue.size:
+            self._loop.call_soon(self.flush)
 
     def pause_writing(self) -> None:
         self._blocked_since_s = self._loop.time()
@@ -495,6 +525,7 @@ class OutboundConnection(PeerConnection):
             self.in_flight.on_pong(ping_us, self.last_received_s)
             if payload == self._last_pong:
                 self.last_keepalive_s = self.last_received_s
+                self.queue.adapt(KEEPALIVE_INTERVAL_S)  # deep buffers may hide a slow line
             # Otherwise the ping has waited behind a large message.
             elif self.last_keepalive_s < pinged_s and ping_us % 2 == 0:
                 self._links.on_pong(self._peer, max(0.0, self.last_received_s - pinged_s))
@@ -521,6 +552,9 @@ class OutboundConnection(PeerConnection):
         elif kind == frames.SUCCESSOR:
             self._links.on_successor(self._peer, payload[:MAX_NAME_BYTES].decode(errors="replace"))
         elif kind == frames.APPLICATION and self.ready and self._links.identity.node < 0:
+            if len(payload) >= MEASURED_BYTES:
+                self.download_byte_s = (self.last_received_s - self._frame_began_s) / len(payload)
+            self._frame_began_s = self.last_received_s
             self._links.on_frame(self._peer, kind, payload)
         else:
             raise FrameError(f"an answer of kind {kind}")

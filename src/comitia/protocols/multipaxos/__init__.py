@@ -38,7 +38,7 @@ from typing import Any
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.multipaxos.invariants import INVARIANTS
 from comitia.protocols.multipaxos.membership import QUORUM_NEEDS
-from comitia.protocols.multipaxos.messages import MESSAGES
+from comitia.protocols.multipaxos.messages import MESSAGES, repetition_key
 from comitia.protocols.multipaxos.models import (
     agreement,
     forgotten_pvalues,
@@ -80,6 +80,7 @@ PROTOCOL = Protocol(
         forgotten_pvalues,
     ),
     failure_timers=frozenset({"lease", "patience", "catch_up", "transfer"}),
+    repetition_key=repetition_key,
     retry_timers=frozenset({"catch_up"}),
     stress={
         "window": (1, 2, 5, 256),

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import (
-    BYTES_A_MS,
     ZERO,
     Map,
     NodeId,
@@ -257,18 +256,13 @@ class Leader(Section):
         """Resend each overdue P2a to the acceptors that have answered a later heartbeat without
         accepting that P2a.
 
-        The other acceptors may simply not have received it yet.  A P2a with large commands, or one
-        queued behind such commands, is overdue only after several heartbeats: resending it sooner
-        would only add to the delay.
+        The other acceptors may simply not have received it yet.
         """
-        a_beat = BYTES_A_MS * self.options.heartbeat_ms
         aged: list[Commander] = []
-        size = 0
         for commander in self.commanders:
             if not commander.chosen:
-                size += self.bytes_of(commander.first, commander.last)
                 commander = replace(commander, beats=commander.beats + 1)
-                if commander.beats > 1 + size // a_beat and self.missed(commander):
+                if commander.beats > 1 and self.missed(commander):
                     self.repeat(commander, out)
                     commander = replace(commander, round=self.round, beats=1)
             aged.append(commander)

@@ -5,6 +5,8 @@ Most of the paper's messages name their sender; here the runtime supplies it.
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 from comitia.kernel import Ballot, Message, NodeId, QuorumRule, Record, Slot
 from comitia.quorums import Majority, ReadWrite
 from comitia.quorums.rules import quorums_of
@@ -273,3 +275,10 @@ MESSAGES = (
     ReadRequest,
     ReadReply,
 )
+
+
+def repetition_key(message: Message) -> Hashable:
+    """Return what the answers to a repeated CatchUp share, while the log grows between them."""
+    if isinstance(message, Decisions) and message.pvalues:
+        return Decisions, message.pvalues[0].slot
+    return None

@@ -28,7 +28,7 @@ disk; a replaced replica goes on answering until its operator stops it.
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.viewstamped.invariants import INVARIANTS
-from comitia.protocols.viewstamped.messages import MESSAGES
+from comitia.protocols.viewstamped.messages import MESSAGES, repetition_key
 from comitia.protocols.viewstamped.models import (
     crashes,
     dropping_transfer,
@@ -61,6 +61,7 @@ PROTOCOL = Protocol(
     appearance=LOOK,
     models=(views, crashes, dropping_transfer, forgotten_log),
     failure_timers=frozenset({"silence", "view-change", "transfer"}),
+    repetition_key=repetition_key,
     retry_timers=frozenset({"transfer"}),
     stress={
         "trailing_ops": (0, 1, 10, 4096),

@@ -5,6 +5,8 @@ Most of the paper's messages name their sender; here the runtime supplies it.
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 from comitia.kernel import Message, NodeId, Record
 
 
@@ -269,3 +271,12 @@ MESSAGES = (
     StartEpoch,
     EpochStarted,
 )
+
+
+def repetition_key(message: Message) -> Hashable:
+    """Return what the answers to a repeated request share, while the log grows between them."""
+    if isinstance(message, (NewState, CommittedState)):
+        return message.view, message.base
+    if isinstance(message, StartView):
+        return message.view
+    return None

@@ -175,18 +175,16 @@ class NormalOperation(Section):
         """Resend unacknowledged ops (log entries) to the backups that have probably lost them:
         those that have answered a later heartbeat without acknowledging the ops.
 
-        Other backups may simply not have received the ops yet.  The larger the ops, the longer the
-        primary waits before it resends them.
+        Other backups may simply not have received the ops yet.
         """
         if self.commit_number < self.silent_since:
-            self.silent_ms += self.options.commit_ms
             missed = [
                 replica
                 for replica in self.others
                 if self.prepared.get(replica, 0) < self.silent_since
                 and self.confirmed.get(replica, 0) > self.silent_round
             ]
-            if not missed or self.silent_ms <= self.carrying_ms():
+            if not missed:
                 return
             ops = self.ops_after(self.commit_number, self.options.max_message_bytes)
             prepare = Prepare(self.view, self.commit_number + 1, ops, self.commit_number)
@@ -198,7 +196,7 @@ class NormalOperation(Section):
         """Restart the retransmission timeout for the ops (log entries) that are in the log now.
         Any of them that a backup has not acknowledged when the timeout expires may be resent.
         """
-        self.silent_since, self.silent_round, self.silent_ms = self.op_number, self.round, 0
+        self.silent_since, self.silent_round = self.op_number, self.round
 
     # Backups.
 

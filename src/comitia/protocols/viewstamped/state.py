@@ -91,7 +91,6 @@ class State(LeasingReplica):
         self.view_is_durable = False  # this view is on the replica's disk
         self.silent_since = 0  # the op that all backups should have acknowledged by now
         self.silent_round = 0  # the last round that began before that op was sent
-        self.silent_ms = 0  # a lower bound on the time since then
 
         # A change of view (section 4.2).
         self.agreed: frozenset[NodeId] = frozenset()

@@ -125,7 +125,7 @@ class ViewChange(Section):
         started.
         """
         assert self.status == VIEW_CHANGE
-        again = 2 * self.options.commit_ms + self.carrying_ms()
+        again = 2 * self.options.commit_ms
         out.set_timer("resend", after=(again, again))
         out.broadcast(self.others, StartViewChange(self.view, self.given_up))
         if self.quorum.is_write_quorum(self.starters):

@@ -38,7 +38,7 @@ from typing import Any
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.zab.configuration import QUORUM_NEEDS, Configuration
 from comitia.protocols.zab.invariants import INVARIANTS
-from comitia.protocols.zab.messages import MESSAGES, Snapshot, Txn, Vote
+from comitia.protocols.zab.messages import MESSAGES, Snapshot, Txn, Vote, repetition_key
 from comitia.protocols.zab.models import (
     broadcast,
     epoch_first,
@@ -71,6 +71,7 @@ PROTOCOL = Protocol(
     view=view,
     appearance=LOOK,
     models=(broadcast, recovery, epochs, succession, relapse, epoch_first),
+    repetition_key=repetition_key,
     failure_timers=frozenset({"silence", "patience", "quorum", "transfer"}),
     stress={
         "trailing_txns": (0, 1, 10, 4096),

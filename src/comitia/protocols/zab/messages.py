@@ -8,6 +8,8 @@ transactions by slot.
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 from comitia.kernel import Message, NodeId, Record, Slot
 from comitia.protocols.zab.configuration import Configuration
 
@@ -293,3 +295,10 @@ MESSAGES = (
     Sync,
     Synced,
 )
+
+
+def repetition_key(message: Message) -> Hashable:
+    """Return what the answers to a repeated SyncPoint share, while the history grows."""
+    if isinstance(message, (Diff, Proposal)):
+        return type(message), message.epoch, message.base
+    return None

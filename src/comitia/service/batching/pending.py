@@ -7,7 +7,6 @@ from functools import partial
 from itertools import chain, islice
 
 from comitia.extension import Packed
-from comitia.kernel import BYTES_A_MS
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.service.outcome import FailedOutcomes, NotExecuted, ReplyCallback, Unknown
@@ -210,7 +209,17 @@ class InFlightBatch:
     retry state.
     """
 
-    __slots__ = ("copies", "pending", "refused", "resend_ms", "sends", "sent_s", "sequence")
+    __slots__ = (
+        "copies",
+        "extension_ms",
+        "first_probe",
+        "pending",
+        "refused",
+        "resend_ms",
+        "sends",
+        "sent_s",
+        "sequence",
+    )
 
     def __init__(self, sequence: int, pending: PendingBatch) -> None:
         self.sequence, self.pending = sequence, pending
@@ -222,13 +231,21 @@ class InFlightBatch:
         """When the latest copy was sent, on the monotonic clock."""
         self.sends = 0
         self.resend_ms = 0
-        """When to send the next copy."""
+        """When to send the next copy, or a probe."""
+        self.first_probe = 0
+        """The number of the first probe that follows the latest copy."""
+        self.extension_ms = 0
+        """How much later the batch times out, because of slow transfers."""
 
-    def sent(self, now_ms: int) -> None:
+    def sent(self, now_ms: int, next_probe: int) -> None:
         """Record that the batch is being sent or resent, and set the time of the next retry."""
         self.sent_s = time.monotonic()
         self.copies += 1
         self.refused = False
-        # A large batch takes long to transmit: a second copy would delay the first.
-        self.resend_ms = now_ms + (RESEND_MS << self.sends) + self.pending.size // BYTES_A_MS
+        self.first_probe = next_probe
+        self.retry_later(now_ms)
+
+    def retry_later(self, now_ms: int) -> None:
+        """Set the time of the next retry, with exponential backoff."""
+        self.resend_ms = now_ms + (RESEND_MS << self.sends)
         self.sends = min(self.sends + 1, MAX_DOUBLINGS)

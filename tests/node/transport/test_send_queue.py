@@ -1,0 +1,147 @@
+"""Fragments, the order of streams, the suppression of copies, and the bounds of all three."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+from virtual_loop import run
+
+from comitia.bft.replica_links import MemoryAddressBook
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.transport import frames
+from comitia.node.transport.frames import FRAGMENT, MESSAGE, FrameError, FrameReader, frame
+from comitia.node.transport.in_flight import MAX_HOLD_S, MAX_TRACKED
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_connection import OutboundConnection
+from comitia.node.transport.send_queue import QueuedFrame, SendQueue
+
+LARGE = bytes(2000)
+WHOLE = frame(MESSAGE, bytes(5000))
+
+
+@pytest.mark.parametrize("may_fragment", [True, False])
+@pytest.mark.parametrize("seed", range(3))
+def test_frames_arrive_whole_and_in_the_order_of_their_streams(seed, may_fragment):
+    rng, queue, reader = Random(seed), SendQueue(), FrameReader(frames.LIMIT)
+    queue.may_fragment, sent, received, kinds = may_fragment, [], [], set()
+    while len(sent) < 30 or queue.size:
+        if len(sent) < 30:
+            size = rng.choice([0, 2000, 16_376, 300_000])
+            sent.append((kind := rng.randint(6, 8), rng.randbytes(size)))
+            queue.add(kind, QueuedFrame(frame(*sent[-1]), None, 0.0))
+        data, _ = queue.take()
+        kinds.add(data[frames.HEADER_BYTES - 1])
+        received += reader.feed(data[:20]) + reader.feed(data[20:])
+        queue.adapt(rng.random() / 5)
+    assert sorted(received, key=lambda each: each[0]) == sorted(sent, key=lambda each: each[0])
+    assert (FRAGMENT in kinds) == may_fragment and not reader.unfinished
+
+
+@pytest.mark.parametrize(
+    "fragments",
+    [[b""], [WHOLE[:2000], b"\0"], [WHOLE + b"\0"], [WHOLE[:-1] + b"x"], [b"\xff" * 2000]],
+    ids=["empty", "tiny", "excess", "corrupt", "beyond the limit"],
+)
+def test_malformed_fragments_are_refused(fragments):
+    with pytest.raises(FrameError, match="fragment"):
+        FrameReader(frames.LIMIT).feed(b"".join(frame(FRAGMENT, each) for each in fragments))
+
+
+def test_a_sender_cannot_make_a_reader_buffer_two_large_frames():
+    header = frame(MESSAGE, bytes(frames.MAX_FRAGMENT_BYTES + 1))[: frames.HEADER_BYTES]
+    with pytest.raises(FrameError, match="among fragments"):
+        FrameReader(frames.LIMIT).feed(frame(FRAGMENT, WHOLE[:2000]) + header)
+
+
+class Peer:
+    """Node 2, at the other end of a connection of `links`."""
+
+    def __init__(self):
+        book = MemoryAddressBook(Path("/dev/null/book"), [])
+        self.links = PeerLinks(Identity("demo", 1, "raft", 1), book)
+        self.connect()
+
+    def connect(self):
+        self.received, reader = [], FrameReader(frames.LIMIT)
+        self.links._outbound[2] = self.connection = OutboundConnection(self.links, 2)
+        self.connection.ready = True
+        self.connection.transport = Mock(
+            is_closing=lambda: False,
+            get_write_buffer_size=lambda: 0,
+            write=lambda data: self.received.extend(reader.feed(data)),
+        )
+
+    def gets(self, payload, kind=MESSAGE, **options):
+        before = len(self.received)
+        self.links.send(2, kind, payload, **options)
+        self.links.flush()
+        return (kind, payload) in self.received[before:]
+
+    def pong(self):
+        kind, payload = self.received[-1]
+        assert kind == frames.PING
+        self.connection.data_received(frame(frames.PONG, payload))
+
+
+@pytest.mark.parametrize(("transfer_s", "hold_s"), [(1, 2), (100, MAX_HOLD_S)])
+def test_a_copy_passes_only_after_the_peer_has_had_time_to_answer(transfer_s, hold_s):
+    async def main():
+        peer = Peer()
+        assert peer.gets(LARGE)
+        await asyncio.sleep(transfer_s)
+        assert not peer.gets(LARGE) and peer.links.waiting_bytes(2) >= len(LARGE)
+        peer.pong()
+        await asyncio.sleep(0.9 * hold_s)
+        assert not peer.gets(LARGE) and not peer.links.waiting_bytes(2)
+        await asyncio.sleep(0.2 * hold_s)
+        assert peer.gets(LARGE) and peer.links.suppressed_bytes == 2 * len(LARGE)
+        assert not peer.links.rtt_ms, "a transfer was taken for a round trip"
+
+    run(main())
+
+
+def test_a_new_connection_short_messages_and_other_kinds_are_not_suppressed():
+    async def main():
+        peer = Peer()
+        for _ in range(2):
+            assert peer.gets(b"vote") and peer.gets(LARGE, frames.APPLICATION)
+        assert peer.gets(LARGE)
+        peer.connect()
+        assert peer.gets(LARGE)
+
+    run(main())
+
+
+def test_a_peer_that_acknowledges_without_reading_fills_a_bounded_queue(monkeypatch):
+    async def main():
+        peer = Peer()
+        peer.connection.pause_writing()
+        for number in range(100):
+            assert not peer.gets(LARGE + b"%d" % number)
+            peer.connection.data_received(frame(frames.PONG, b"\xff" * 8))
+        assert peer.links.waiting_bytes(2) < 53_000 and peer.links.dropped[2] > 70
+        assert peer.gets(b"vote", stream="votes")
+        peer.connection.resume_writing()
+        await asyncio.sleep(0.01)
+        assert not peer.gets(LARGE + b"0") and peer.gets(LARGE + b"99"), "that one was dropped"
+
+    monkeypatch.setattr("comitia.node.transport.links.QUEUE_BYTES", 50_000)
+    run(main())
+
+
+def test_a_peer_that_reads_without_acknowledging_fills_a_bounded_record():
+    async def main():
+        peer = Peer()
+        assert all(peer.gets(LARGE, key=number) for number in range(MAX_TRACKED + 10))
+        assert len(peer.connection.in_flight._groups) == MAX_TRACKED
+        await asyncio.sleep(0.1)
+        peer.pong()
+        await asyncio.sleep(1)
+        peer.connection.ping(b"")
+        assert not peer.connection.in_flight._groups
+
+    run(main())
