@@ -32,8 +32,8 @@ from comitia.kernel.request import (
 BYTES_A_MS: Final = 4 << 10
 """A pessimistic throughput to a peer and its disk, in bytes per millisecond.
 
-Before a member repeats an unanswered message, it waits as long as the message's size requires: a
-copy sent too early would only delay the first one, and heartbeats too.
+It sizes budgets and first timeouts.  A slower line causes no copies, because a host sends no large
+message that its connection still carries (`comitia.node.transport.in_flight`).
 """
 MAX_READS: Final = 1024
 """The most `Read` requests that may wait on one member; a host sends one for each turn."""
