@@ -8,7 +8,6 @@ import re
 import socket
 import ssl
 import threading
-from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -20,6 +19,7 @@ from comitia.node.admin.status import NodeStatus
 from comitia.node.tls.certificates import clock_advice
 from comitia.node.transport.dialer import connect_blocking
 from comitia.system.addresses import Address
+from comitia.system.http_authorization import basic_authorization
 from comitia.system.http_rules import RELAY_FAILED
 
 if TYPE_CHECKING:
@@ -88,8 +88,7 @@ class Credentials:
         """The headers of an admin request, with basic authentication if a password is set."""
         headers = {"content-type": "application/json"}
         if self.password:
-            token = b64encode(f"{self.user}:{self.password}".encode()).decode()
-            headers["authorization"] = f"Basic {token}"
+            headers["authorization"] = basic_authorization(self.user, self.password)
         return headers
 
     @property

@@ -17,6 +17,7 @@ from typing import Any
 import apsw
 
 from comitia._deprecated.members import old_keywords
+from comitia.clients.admin import credentials
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.application import Application
 from comitia.cluster_sim.defects import Defect
@@ -140,6 +141,8 @@ class SimulatedCluster:
         self.history = ClusterHistory()
         self.checks_members = False
         """Whether the `CHECKS` run; a scenario may break their invariants on purpose."""
+        self.on_start: list[Callable[[int, Host], None]] = []
+        """Called in the process of each starting member, with its ID."""
         self.favourite: int | None = None
         """The member to which most new connections of clients go, while it is cut off."""
         self.hurry_clients: Callable[[int], None] = lambda steps: None
@@ -317,6 +320,8 @@ class SimulatedCluster:
                 self._limit_log(server.host)
                 if self.checks_members:
                     self._add_checks(id, server.host)
+                for observe in self.on_start:
+                    observe(id, server.host)
                 member.server = server
                 if isinstance(server, EmbeddedProgram):
                     await server.serve_until(stop)
@@ -478,13 +483,19 @@ class SimulatedCluster:
     async def download(self, id: int, path: str, body: object = None) -> bytes:
         """Like `admin`, but return the answer as it is."""
         content = b"" if body is None else json.dumps(body).encode()
+        headers = "".join(f"{name}: {value}\r\n" for name, value in credentials.headers.items())
         async with asyncio.timeout(ADMIN_TIMEOUT_S):
             reader, writer = await open_stream(Address(self.machine(id).host, HTTP_PORT), None)
             try:
                 writer.write(
-                    b"%b %b HTTP/1.0\r\nhost: member\r\ncontent-type: application/json\r\n"
-                    b"content-length: %d\r\n\r\n%b"
-                    % (b"POST" if content else b"GET", path.encode(), len(content), content)
+                    b"%b %b HTTP/1.0\r\nhost: member\r\n%bcontent-length: %d\r\n\r\n%b"
+                    % (
+                        b"POST" if content else b"GET",
+                        path.encode(),
+                        headers.encode(),
+                        len(content),
+                        content,
+                    )
                 )
                 head, _, answer = (await reader.read()).partition(b"\r\n\r\n")
             finally:

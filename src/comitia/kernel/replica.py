@@ -8,7 +8,7 @@ A minimal one serves only `Propose`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 from msgspec.structs import force_setattr
@@ -226,6 +226,14 @@ class Replica(Sections):
     def snapshot_slot(self) -> Slot:
         """The last log slot that this node's snapshot covers; 0 if it has no snapshot."""
         return 0
+
+    def stored_values(self, after: Slot) -> Iterable[bytes] | None:
+        """Return the values in this node's log from the slot `after + 1` on, decided or not.
+
+        After a restart, they include each value that was delivered, unless that was early or the
+        snapshot covers it.  With None, a restarted server admits no client until it has a quorum.
+        """
+        return None
 
     @property
     def decided_slot(self) -> Slot:

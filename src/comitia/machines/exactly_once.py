@@ -303,6 +303,21 @@ class SessionTable:
         self._sessions[batch.origin].replies.append(replies)
         return replies
 
+    def without_duplicates(self, values: Iterable[bytes]) -> Iterator[bytes]:
+        """Yield those of the next entries `values` that `apply` would execute; change nothing."""
+        expected = {
+            origin: (each.incarnation, each.first + len(each.replies))
+            for origin, each in self._sessions.items()
+        }
+        for value in values:
+            if (batch := decode_raw_batch(value)) is None:
+                continue
+            least = batch.incarnation, max(batch.finished, 1)
+            expected[batch.origin] = max(expected.get(batch.origin, least), least)
+            if expected[batch.origin] == (batch.incarnation, batch.sequence):
+                expected[batch.origin] = batch.incarnation, batch.sequence + 1
+                yield value
+
     @property
     def time_ms(self) -> int:
         """The cluster time of the wrapped state machine; 0 if it does not track time."""

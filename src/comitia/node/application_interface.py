@@ -164,6 +164,10 @@ class Application:
         """Return whether `apply` may follow now.  If not, pause the delivery until it may."""
         return True
 
+    def needs_own_disk(self, value: bytes) -> bool:
+        """Return whether `value` is an exception to `applies_early`."""
+        return False
+
     def apply(self, slot: Slot, value: bytes) -> None:
         """Apply `value`, which is decided at `slot`; called once for each slot, in order."""
 

@@ -121,6 +121,8 @@ class Delivery(NodeState):
         self.snapshots.compaction.applied_bytes += len(value)
         if self.repair.replay is not None:
             self.repair.replay.append((slot, value))
+        if self.options.recovery is not None:
+            self.options.recovery.on_applied(slot, value)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Let the application execute `value` speculatively, before consensus has decided it.
@@ -162,6 +164,8 @@ class Delivery(NodeState):
         else:
             self._restore(slot)
             mark("snapshot.installed-in-place")
+            if self.options.recovery is not None:
+                self.options.recovery.on_installed(slot)
             if is_repair:
                 self.repair.finish_in_place()
 

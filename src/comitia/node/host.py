@@ -198,6 +198,8 @@ class Host(Delivery):
             StorageEvents(self._on_writability_change, self.links.send_report, self.fail)
         )
         self.storage.watch(self.snapshots.needed_files)
+        if self.options.recovery is not None:
+            self.options.recovery.on_loaded()
         self.options.on_settled()
         if self._level_hold is not None:
             self._level_hold.check_data()
@@ -229,6 +231,8 @@ class Host(Delivery):
         self._snapshot_slot = self.snapshot_slot
         self.repair.load(self._snapshot_slot)
         self.snapshots.load(self._restore)
+        if values is not None and self.options.recovery is not None:
+            self.options.recovery.search_log(self.applied)
 
     def _fail_soon(self, error: BaseException) -> None:
         """Stop the node from any thread, and apply nothing more until it has stopped."""

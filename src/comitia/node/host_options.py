@@ -4,10 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from typing import Protocol
 
+from comitia.kernel import Slot
 from comitia.node.step_trace import StepRecorder
 from comitia.node.tls.certificates import Certificates
 from comitia.system.addresses import Address
+
+
+class RecoveryObserver(Protocol):
+    """Follows a node from its stored state to that of its cluster."""
+
+    def search_log(self, after: Slot) -> None:
+        """Called in the loading thread, unless the disk is new; `after` is the snapshot's slot."""
+
+    def on_loaded(self) -> None:
+        """Called in the event loop, before the node meets its peers."""
+
+    def on_applied(self, slot: Slot, value: bytes) -> None:
+        """Called after each entry."""
+
+    def on_installed(self, slot: Slot) -> None:
+        """Called after a peer's snapshot has replaced the state."""
 
 
 @dataclass(frozen=True)
@@ -32,3 +50,4 @@ class HostOptions:
     """The certificates that prove this node's identity, if its connections are encrypted."""
     recorder: StepRecorder | None = None
     """Writes the node's steps to a trace."""
+    recovery: RecoveryObserver | None = None

@@ -134,6 +134,11 @@ class Turn(Out):
         """Queue the early deliveries and answers for the application.  Call this only if no earlier
         turn that is still unreleased `has_effects`.
         """
+        host = self._host
+        for index, (callback, arguments) in enumerate(self._effects[: self._early_count]):
+            if callback == host.deliver and host.application.needs_own_disk(arguments[1]):
+                self._early_count = index
+                break
         if self._early_count:
             early, self._effects = (
                 self._effects[: self._early_count],

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from enum import IntEnum
 from hmac import compare_digest
 from typing import Final, Protocol, runtime_checkable
@@ -72,6 +72,13 @@ class DatabaseRightSource(Protocol):
     def database_right(self, user: str, database: str | None) -> DatabaseRight: ...
 
 
+@runtime_checkable
+class PasswordHashSource(Protocol):
+    """A `UserSource` that shows the hashes of its users' passwords."""
+
+    def password_hashes(self, user: str) -> Sequence[bytes]: ...
+
+
 class OperatorsOnly:
     """The default `UserSource`: a client that knows a password is an operator, under any name."""
 
@@ -115,6 +122,9 @@ class Authenticator:
         """The names of the services to which a user can be given access."""
         self._source: UserSource = OperatorsOnly()
         self._rights: DatabaseRightSource | None = None
+        self._hashes: PasswordHashSource | None = None
+        self.on_outdated_logins: Callable[[Container[bytes]], None] = lambda users: None
+        """The source calls this with the users who may have logged in with a replaced password."""
         self._passwords: Sequence[str] = ()
         self._callbacks: list[Callable[[], None]] = []
 
@@ -124,6 +134,7 @@ class Authenticator:
         """
         self._source = source
         self._rights = source if isinstance(source, DatabaseRightSource) else None
+        self._hashes = source if isinstance(source, PasswordHashSource) else None
         if self._passwords:
             source.set_passwords(self._passwords)
 
@@ -131,6 +142,7 @@ class Authenticator:
         """Set the operators' passwords; an operator may log in with any one of them."""
         self._passwords = passwords
         self._source.set_passwords(passwords)
+        self.users_changed()
 
     @property
     def protected(self) -> bool:
@@ -169,6 +181,10 @@ class Authenticator:
         verifies a client (`comitia.wire.zookeeper.sasl`).
         """
         return self._source.sasl_keys(user)
+
+    def password_hashes(self, user: str) -> Sequence[bytes]:
+        """Return hashes of all passwords of the existing `user`, as far as they are known."""
+        return () if self._hashes is None else self._hashes.password_hashes(user)
 
     def follow_users(self, changed: Callable[[], None]) -> None:
         """Register the callback `changed`, which is called whenever the user database changes.  It

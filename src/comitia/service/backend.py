@@ -22,6 +22,7 @@ from comitia.service.absent_features import NoContentCheck
 from comitia.service.availability import ServiceGate
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.command_stats import CommandStats
+from comitia.service.credential_recovery import CredentialRecovery
 from comitia.service.member_application import MemberApplication
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 
@@ -125,6 +126,9 @@ class BaseService(MemberApplication):
     contents: ContentCheck | NoContentCheck = NoContentCheck()
     safe_points = SafePoints()
     """Where the state machines of this service may be interrupted."""
+
+    credentials: CredentialRecovery | None = None
+    """None unless a log stores the users."""
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS, gate: ServiceGate | None = None) -> None:
         """A command that the cluster does not answer within `deadline_ms` times out."""

@@ -6,7 +6,7 @@ import asyncio
 import select
 import socket
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from itertools import chain
 from typing import Generic, TypeVar
 
@@ -268,6 +268,11 @@ class Listener(Reporter, Generic[C]):
             for connection in list(self.connections.values()):
                 connection.dismiss(reason)
                 asyncio.get_running_loop().call_later(timeout_s, connection.abort)
+
+    def end_logins(self, users: Container[bytes]) -> None:
+        """Disconnect at least the clients of `users`, who may have shown outdated passwords."""
+        for connection in list(self.connections.values()):
+            connection.dismiss("the users have changed; log in again")
 
     def unready(self) -> str | None:
         return self.unavailable or (self._cluster.not_applying if self._cluster else None)

@@ -139,13 +139,14 @@ class ClusterMember(Member):
         frontends: Mapping[str, str] | None = None,
         admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
         events: EventLog | None = None,
+        why_users_unknown: Callable[[], str | None] = lambda: None,
     ) -> None:
         """Serve the HTTP API for operators (status, metrics and commands) on the socket `listen`.
         Call this before `start`.
 
         `frontends` maps the name of each front end to the address at which it serves clients.
         `admits` is a function that checks an operator's name, password and address; without it,
-        everybody is an operator.
+        everybody is an operator.  For `why_users_unknown`, see `AdminApi`.
         """
         from comitia.node.admin.http_server import (  # its libraries import slowly
             AdminApi,
@@ -153,7 +154,7 @@ class ClusterMember(Member):
         )
 
         build_id()  # now, before an upgrade replaces the files
-        api = AdminApi(self.host, dict(frontends or {}), admits, events)
+        api = AdminApi(self.host, dict(frontends or {}), admits, events, why_users_unknown)
         certificates = self.host.options.certificates
         tls = None if certificates is None else certificates.clients
         self._http = HttpServer(api, listen, tls, self.config.tls_optional)

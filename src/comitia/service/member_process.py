@@ -10,6 +10,7 @@ from typing import Any
 
 from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
+from comitia.kernel import Replica
 from comitia.machines.memory_check import checking_memory
 from comitia.node.admin.event_log import EventLog
 from comitia.node.admin.password_consistency import fingerprints
@@ -66,15 +67,21 @@ class ServerMember:
         }
         self._peer_socket = listening_socket("peer", config.peer)
         self._http_socket = listening_socket("http", config.http)
+        recovery = self.server.recovery if protocol.byzantine is None else None
         options = HostOptions(
             can_restart=True,
             client_addresses={name: config.advertised_service(name) for name in self.doors},
             passwords=self._password_fingerprints,
             on_settled=on_settled,
+            recovery=recovery,
         )
         kind = MemberKind(options, segment_bytes=segment_bytes)
         self._member = ClusterMember(config, protocol, self.server.application, kind)
         self.host, self.restart_requests = self._member.host, self._member.restart_requests
+        if recovery is not None:
+            node, peers = self.host.node, self.host.peers
+            assert isinstance(node, Replica)
+            recovery.begin(node, lambda: peers.caught_up)
         self._passwords = PasswordFile(config.password_file, self.server.protect)
         if (certificates := self.host.options.certificates) is not None:
             self.server.encrypt(certificates.clients, config.tls_optional)
@@ -91,7 +98,11 @@ class ServerMember:
         Exceptions from `Host.start` propagate.
         """
         self._member.serve_operators(
-            self._http_socket, self.doors, self.server.admits, self._events
+            self._http_socket,
+            self.doors,
+            self.server.admits,
+            self._events,
+            self.server.why_users_unknown,
         )
         self._password_reloader = asyncio.create_task(self._passwords.keep_renewed())
         await self.server.wait(self.sockets)

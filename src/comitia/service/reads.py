@@ -93,6 +93,13 @@ class Reads:
         self._collecting.add_sync(done)
         self._intake.add_commands(1, size=0)
 
+    def sync_with_quorum(self, done: ReplyCallback) -> None:
+        """Like `sync`, but ask for a read index even if reads may be stale."""
+        barrier = PendingBatch(self._member.begin_batch())
+        barrier.add_sync(done)
+        self._intake.add_commands(1, size=0)
+        self._request_index(barrier, self._member.now_ms())
+
     @property
     def queued(self) -> int:
         """The number of commands and barriers that wait for the next turn."""

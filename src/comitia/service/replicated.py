@@ -39,6 +39,7 @@ from comitia.service.backend import NO_MEMBER, BaseService
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.command_stats import TimedBatch
 from comitia.service.contents.check import ContentCheck
+from comitia.service.credential_recovery import CredentialRecovery
 from comitia.service.feature_hosts import FeatureHost
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.lease_expiry import LeaseExpiry
@@ -67,6 +68,7 @@ class ReplicatedService(BaseService):
     """This member's ID; 0 until `attach`."""
     applies_early = True
     files: MachineFiles
+    credentials: CredentialRecovery
     stalls: Supervisor | NoStalls = NoStalls()
 
     def __init__(
@@ -109,6 +111,7 @@ class ReplicatedService(BaseService):
         )
         if type(self) is ReplicatedService:  # save a call per request; a subclass may override them
             self.write, self.read = self._writes.write, self._reads.read  # type: ignore[method-assign]
+        self.credentials = CredentialRecovery(self.sessions, self._reads)
         self._key_expiry = KeyExpiry(machine, self._advance_time)
 
         self._channels: dict[tuple[bytes, bytes], PeerQueries] = {}
@@ -421,6 +424,10 @@ class ReplicatedService(BaseService):
         """
         assert isinstance(request, Read) and isinstance(result, int)
         self._reads.on_index(request.token, result)
+
+    def needs_own_disk(self, value: bytes) -> bool:
+        """See `comitia.service.credential_recovery`."""
+        return bool(self.credentials.changes.of(value))
 
     def prepare(self, slot: Slot, value: bytes) -> bool:
         return self.stalls.prepare(slot, value)

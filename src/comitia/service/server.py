@@ -12,7 +12,7 @@ import math
 import os
 import socket
 import ssl
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any, TypeAlias
 
 from comitia.node.application_interface import HostAPI
@@ -20,6 +20,7 @@ from comitia.service.auth import Authenticator
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
+from comitia.service.credential_recovery import UNKNOWN_USERS
 from comitia.service.listener import Listener
 from comitia.service.outcome import FailedOutcomes
 from comitia.system import time
@@ -57,9 +58,31 @@ class Server:
         application.gate.on_change.append(self._update_availability)
         self._accepts_early = False
         self._preparing: dict[str, str] = {}  # what each listener that opens late waits for
+        self.recovery = application.credentials
+        if self.recovery is not None:
+            self.recovery.on_change.append(self._update_availability)
+        self.auth.on_outdated_logins = self._end_logins
+
+    def _end_logins(self, users: Container[bytes]) -> None:
+        for listener in self.listeners.values():
+            listener.end_logins(users)
+
+    def _with_unknown_users(self) -> list[str]:
+        """Return the services that would check logins against outdated credentials."""
+        if (recovery := self.recovery) is None or recovery.is_loading:
+            return []
+        if recovery.lacks_log:
+            return [*self.listeners]
+        return [name for name in recovery.pending if name != recovery.changes.primary]
+
+    def why_users_unknown(self) -> str | None:
+        """Return why `admits` may judge by outdated passwords, or None."""
+        recovery = self.recovery
+        return UNKNOWN_USERS if recovery and (recovery.is_loading or recovery.lacks_log) else None
 
     def _update_availability(self) -> None:
-        reasons = {**self._preparing, **self.application.unavailable}
+        reasons = dict.fromkeys(self._with_unknown_users(), UNKNOWN_USERS)
+        reasons |= {**self._preparing, **self.application.unavailable}
         for name, listener in self.listeners.items():
             listener.set_unavailable(reasons.get(name))
 
@@ -120,8 +143,9 @@ class Server:
         """
         self.application.attach(host)
         self.application.start_timers()
-        if self._accepts_early:
-            await self._catch_up()
+        is_synced = self._accepts_early and await self._catch_up()
+        if self.recovery is not None:
+            self.recovery.await_quorum(is_synced)
         self.application.on_caught_up()
         sockets = dict(self._pair_with_sockets(listen))
 
@@ -174,23 +198,26 @@ class Server:
             usage["memory_bytes"] = Usage(used=used, limit=shared_limit(), refused=0)
         return usage
 
-    async def _catch_up(self) -> None:
+    async def _catch_up(self) -> bool:
         """Wait until this member has applied everything that was decided before it started.
 
         The log holds the user database and the members' feature levels, so both may be out of date
-        until then.  The wait ends after about `CATCH_UP_S` seconds if the cluster does not answer.
+        until then.  Return False after about `CATCH_UP_S` seconds if the cluster does not answer.
         """
         deadline_s = time.monotonic() + CATCH_UP_S
         while time.monotonic() < deadline_s:
             answers: asyncio.Queue[object] = asyncio.Queue()
             self.application.sync(answers.put_nowait)
             if type(await answers.get()) is not FailedOutcomes:
-                break
+                return True
             await asyncio.sleep(RETRY_S)  # a node that is not yet a member refuses clients at once
+        return False
 
     async def close(self) -> None:
         """Stop all background work, and drain the clients of every listener."""
         self.application.reporters, self.application.budget_usage = {}, dict
         self.application.stop_timers()
+        if self.recovery is not None:
+            self.recovery.close()
         await asyncio.gather(*(each.close() for each in self.listeners.values()))  # opened or not
         self.application.detach()

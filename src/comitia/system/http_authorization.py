@@ -1,8 +1,13 @@
-"""Reads the credentials of an HTTP request, for the admin API and for front ends."""
+"""Reads and writes the credentials of an HTTP request."""
 
 from __future__ import annotations
 
-from base64 import b64decode
+from base64 import b64decode, b64encode
+
+
+def basic_authorization(user: str, password: str) -> str:
+    """Return the value of an Authorization header."""
+    return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
 def parse_authorization(header: str) -> tuple[str, str]:

@@ -7,6 +7,7 @@ visitors of one, behind a proxy, do not lock the proxy's machine out of the othe
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
@@ -51,6 +52,13 @@ class LoginThrottle:
         if home not in self._wrong and len(self._wrong) >= SOURCES:
             del self._wrong[next(iter(self._wrong))]
         self._wrong.setdefault(home, {}).setdefault(hash((user, password)), time.monotonic())
+
+    def forgive(self, logins: Iterable[tuple[bytes, bytes]]) -> None:
+        """Stop counting these users' passwords against any address: they have become right."""
+        right = {hash(login) for login in logins} if self._wrong else set()
+        for wrong in self._wrong.values():
+            for given in right.intersection(wrong):
+                del wrong[given]
 
 
 def scoped(source: str, scope: str) -> str:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import ClassVar, Final
 from zlib import crc32
 
 import msgspec
@@ -72,6 +72,12 @@ class CouchDb(EngineMachine):
             self._versions[crc32(key) % VERSIONS] = number
         self.on_rules_changed(changed)
         return number
+
+    credential_words: ClassVar[tuple[bytes, ...]] = (b"",)
+
+    def changes_credentials(self, command: Command) -> bool:
+        """See `CredentialOwner`."""
+        return len(command) > 3  # it names rules
 
     def frees_space(self, command: Command) -> bool:
         """See `DeletionClassifier`."""

@@ -72,7 +72,7 @@ class Caller(NamedTuple):
     name: str | None = None
     roles: tuple[str, ...] = ()
     salt: bytes = b""
-    """Changes with the user's passwords, which ends its cookies and feeds; empty if unknown."""
+    """Changes with the user's passwords, which ends its cookies and feeds; empty without any."""
     method: str = "default"
 
     @property
@@ -162,14 +162,17 @@ class Logins:
         """Return a user, and its account unless it is a user of the cluster."""
         admin = None
         if self._guard.right(SERVICE, user := _cluster_name(name)) > AccessLevel.NONE:
-            # All passwords count: a login with an old one must not outlive it through a new one.
-            admin = Caller(name, (ADMIN_ROLE,), b"".join(sorted(self._guard.sasl_keys(user))))
+            admin = Caller(name, (ADMIN_ROLE,), self._salt_of(user))
         if (admin is not None and name != DEFAULT_USER) or len(name) > MAX_NAME:
             return admin, None
         if (account := await self._hub.user(USER_PREFIX + name, _parse_account)) is None:
             return admin, None
         roles = tuple(role for role in account.roles if not role.startswith("_"))
         return Caller(name, roles, f"{account.salt} {account.key}".encode()), account
+
+    def _salt_of(self, user: str) -> bytes:
+        """All passwords count: a login with an old one must not outlive it through a new one."""
+        return b"".join(sorted(self._guard.password_hashes(user)))
 
     async def _verifies(self, account: Account, name: str, password: str, source: str) -> bool:
         # Behind a proxy all users have one address, and one user must not lock out the others.

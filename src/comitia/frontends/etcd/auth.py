@@ -13,11 +13,10 @@ from typing import Any
 
 from comitia.frontends.etcd.call import AsyncHandler, RpcCall
 from comitia.frontends.etcd.command_submission import MachineClient
-from comitia.frontends.etcd.credentials import PASSWORD_TOKEN, CredentialChecker, host_of
+from comitia.frontends.etcd.credentials import CredentialChecker, host_of, password_token
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.mvcc_store import EVERYTHING
-from comitia.machines.etcd.users import ROOT
 from comitia.machines.varints import delimited
 from comitia.system import random
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
@@ -89,24 +88,27 @@ class AuthService:
 
     async def _authenticate(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         name, password = request.get("name", ""), request.get("password", "").encode()
-        source, token = host_of(call.client), None
-        try:
-            self._throttle.check(source, name.encode(), password)
-            shown = password.hex() if name == ROOT else f"{password.hex()}.{name.encode().hex()}"
-            offered = PASSWORD_TOKEN + shown.encode()
-            if name and self._checker.user_of(call.client, offered, anew=True) is not None:
-                token = offered
-        except TooManyAttempts as error:
-            raise EtcdError(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
-        token = token or await self._token(name, password)
+        if (token := self._cluster_token(call, name, password)) is None:
+            await self._etcd.sync()  # the password may be newer than this member's users
+            token = self._cluster_token(call, name, password) or await self._token(name, password)
         if token is None:
-            self._throttle.wrong(source, name.encode(), password)
+            self._throttle.wrong(host_of(call.client), name.encode(), password)
             raise EtcdError(errors.AUTH_FAILED)
         return self._etcd.machine.store.revision, delimited(2, token)
 
+    def _cluster_token(self, call: RpcCall, name: str, password: bytes) -> bytes | None:
+        """Return an auth token if `name` is a user of the cluster, and has this `password`."""
+        token = password_token(name, password.decode())
+        try:
+            self._throttle.check(host_of(call.client), name.encode(), password)
+            if name and self._checker.user_of(call.client, token, anew=True) is not None:
+                return token
+        except TooManyAttempts as error:
+            raise EtcdError(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
+        return None
+
     async def _token(self, name: str, password: bytes) -> bytes | None:
         """Check the `password` of the user `name`; return an auth token, or None if it is wrong."""
-        await self._etcd.sync()
         users = self._etcd.machine.users
         if not (users.secret or self._etcd.backend.guard.protected):
             raise EtcdError(errors.AUTH_NOT_ENABLED)

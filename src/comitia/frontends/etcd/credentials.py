@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 
 from comitia.machines.etcd.errors import EtcdError, GrpcStatus
 from comitia.machines.etcd.machine import Etcd
-from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, TOKEN
+from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.service.auth import AccessLevel
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
@@ -37,6 +37,12 @@ class Peer(Protocol):
 
     def close(self) -> None:
         """Disconnect the client."""
+
+
+def password_token(user: str, password: str) -> bytes:
+    """Return the token for a user of the cluster; etcd's `root` stands for `default`."""
+    parts = (password,) if user == ROOT else (password, user)
+    return PASSWORD_TOKEN + ".".join(each.encode().hex() for each in parts).encode()
 
 
 def host_of(client: Peer) -> str:

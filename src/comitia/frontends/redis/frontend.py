@@ -14,8 +14,10 @@ from comitia.frontends.redis.permissions import AccessControl
 from comitia.machines.redis import Redis, lazy_free
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.databases import COUNT
+from comitia.machines.redis.shared_state import users_after
 from comitia.service.auth import AccessLevel, Authenticator, DatabaseRight
 from comitia.service.backend import DEFAULT_SETTINGS
+from comitia.service.credential_recovery import CredentialRecovery
 from comitia.service.leaderless_backend import LeaderlessBackend, RegisterAdapter
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
@@ -32,15 +34,46 @@ def redis_listener(
     listener.access.services = tuple(name for name in auth.services if name != "redis")
     auth.set_source(AclUsers(listener.access))
     if isinstance(service, ReplicatedService) and quotas is not None:
-
-        def users_changed(users: Users) -> None:
-            listener.access.set_users(users)
-            auth.users_changed()
-
-        databases_of(service).admit(users_changed)
         databases_of(service).calls.on_denial = listener.access.note_in_script
+        users = CurrentUsers(listener.access, auth, service.credentials)
+        databases_of(service).admit(users.on_applied)
         listener.limiter = MemoryLimiter(service, listener.refuse_more, quotas)
     return listener
+
+
+class CurrentUsers:
+    """Gives the front ends the newest users that this member knows; see `CredentialRecovery`."""
+
+    def __init__(
+        self, access: AccessControl, auth: Authenticator, recovery: CredentialRecovery
+    ) -> None:
+        self._access, self._auth, self._recovery = access, auth, recovery
+        self._applied: Users = {}
+        recovery.on_change.append(self._on_recovery)
+
+    def on_applied(self, users: Users) -> None:
+        """Take the users of the state machine; while that is loading, from another thread."""
+        self._applied = users
+        if not (self._recovery.is_loading or self._pending):
+            self._publish(users)
+
+    @property
+    def _pending(self) -> Sequence[Sequence[bytes]]:
+        return self._recovery.pending.get(self._recovery.changes.primary, ())
+
+    def _on_recovery(self) -> None:
+        if not self._recovery.is_loading:
+            pending = self._pending
+            self._publish(users_after(self._applied, pending) if pending else self._applied)
+        self._access.knows_users = not self._recovery.is_loading
+
+    def _publish(self, users: Users) -> None:
+        access = self._access
+        outdated = access.losing_passwords(users)
+        if outdated and (not access.knows_users or self._recovery.has_provisional_logins):
+            self._auth.on_outdated_logins(outdated)
+        access.set_users(users)
+        self._auth.users_changed()
 
 
 class AclUsers:
@@ -78,6 +111,9 @@ class AclUsers:
 
     def verifies(self, user: str, password: str, source: str) -> bool:
         return self._access.authenticate(user.encode(), password.encode(), source) is not None
+
+    def password_hashes(self, user: str) -> Sequence[bytes]:
+        return self._access.password_hashes(user.encode())
 
     def sasl_keys(self, user: str) -> Sequence[bytes]:
         return self._access.sasl_keys(user.encode())

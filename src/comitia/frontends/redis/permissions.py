@@ -133,6 +133,8 @@ class AccessControl:
         """Whether a client needs a password to get all permissions."""
         self.services: tuple[str, ...] = ()
         """The other front ends; a rule such as `+@zookeeper` lets a user log in there."""
+        self.knows_users = True
+        """False until a starting member has read its users; any login may be outdated then."""
         self._throttle = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:
@@ -147,12 +149,24 @@ class AccessControl:
             (hash_password(each), key) for each in passwords for key in keys_of(DEFAULT, each)
         ]
         self._note_protection()
+        self._forgive_current_passwords()
 
     def sasl_keys(self, name: bytes) -> list[bytes]:
         """Return the SASL keys for the current passwords of the existing user `name`."""
+        return [key for _, key in self._keyed_passwords(name)]
+
+    def password_hashes(self, name: bytes) -> list[bytes]:
+        """Return hashes of all passwords of `name`.  A SASL key takes the place of the stored hash,
+        because members before 1.2 sign cookies with these keys.
+        """
+        keyed = dict(self._keyed_passwords(name))
+        others = [each for each in self.all_users[name].passwords if each not in keyed]
+        return self.sasl_keys(name) + others
+
+    def _keyed_passwords(self, name: bytes) -> list[tuple[bytes, bytes]]:
         user = self.all_users[name]
         known = (*user.sasl, *(self._keys if name == DEFAULT else ()))
-        return [key for password, key in known if password in user.passwords]
+        return [(password, key) for password, key in known if password in user.passwords]
 
     def _note_protection(self) -> None:
         default = self.all_users[DEFAULT]
@@ -182,13 +196,30 @@ class AccessControl:
         user = self.all_users.get(name)
         if user is not None and user.on and user.nopass:  # there is nothing to guess
             return user
-        self._throttle.check(source, name, password)
         given = hash_password(password)
+        self._throttle.check(source, name, given)
         right = [compare_digest(given, each) for each in (user.passwords if user else ())]
         if user is None or not user.on or not any(right):
-            self._throttle.wrong(source, name, password)
+            self._throttle.wrong(source, name, given)
             return None
         return user
+
+    def _forgive_current_passwords(self) -> None:
+        """A password that a client knew before this member did was no guess."""
+        users = (user for user in self.all_users.values() if user.on)
+        self._throttle.forgive((user.name, each) for user in users for each in user.passwords)
+
+    def losing_passwords(self, users: Users) -> set[bytes]:
+        """Return the users for whom `set_users(users)` would refuse a login that works now."""
+        after = {DEFAULT: self._default, **users}
+
+        def keeps_all(old: AclUser, new: AclUser | None) -> bool:
+            if new is None or not new.on:
+                return False
+            return new.nopass or (not old.nopass and {*old.passwords} <= {*new.passwords})
+
+        before = self.all_users.items()
+        return {name for name, old in before if old.on and not keeps_all(old, after.get(name))}
 
     def welcome(self, connection: AclClient) -> None:
         """Log a new client in as the user `default`, if that user needs no password.
@@ -243,6 +274,7 @@ class AccessControl:
     def set_users(self, users: Users) -> None:
         """Replace the replicated users, and apply the new permissions to all clients."""
         self.users = users
+        self._forgive_current_passwords()
         self._note_protection()
         self.refresh()
 

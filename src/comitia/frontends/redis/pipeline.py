@@ -23,6 +23,9 @@ from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.system import time
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
 
+_OUTLASTING_LOGIN = ("CONFIG|SET", "CLIENT|PAUSE", "CLIENT|KILL")
+"""These work while loading, but their effect would stay if the login turned out to be outdated."""
+
 HTTP = frozenset({b"POST", b"HOST:"})
 """Lines of an HTTP request.  A browser may have been tricked into sending commands as a body, so
 the connection is closed.
@@ -96,6 +99,8 @@ class CommandBatch:
                 connection.closing = True  # unlike an error, this leads to the next sentinel
                 return (NO_REPLY,)
             return _reject(connection, BackendCommand(args, False))  # the backend says LOADING
+        if not server.access.knows_users and command.name in _OUTLASTING_LOGIN:
+            return _reject(connection, BackendCommand(args, False))
         level = max(command.level, 1 if connection.database and not command.local else 0)
         if level > server.level and not server.allows(level):
             return _reject(connection, server.too_new(level))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from comitia import extension
@@ -248,6 +248,12 @@ class ServerState(Listener[ClientState]):
         super().welcome(connection, transport)
         if connection.id:
             self.access.welcome(connection)
+
+    def end_logins(self, users: Container[bytes]) -> None:
+        for connection in list(self.connections.values()):
+            if connection.user is not None and connection.user.name in users:
+                self.access.admit(connection, None)
+                connection.finish()
 
     def goodbye(self, connection: ClientState) -> None:
         """Remove a disconnected client from all subsystems."""

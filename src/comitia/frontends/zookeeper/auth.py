@@ -7,8 +7,7 @@ Any other digest is only an identity for ACLs, as in ZooKeeper, and does not adm
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from comitia.frontends.zookeeper.client_session import ClientSession
@@ -51,7 +50,8 @@ class ClientAuthenticator:
         self._old: dict[ClientSession, list[Identity]] = {}
         # One throttle per user: each SASL response differs even for the same old password, so one
         # client's retries must not lock out other users.
-        self._throttles: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
+        self._throttles: dict[bytes, LoginThrottle] = {}
+        self._tried_keys: dict[bytes, Sequence[bytes]] = {}  # of the users in `_throttles`
         self._guard.follow_users(self._review)
 
     def _right(self, user: bytes) -> AccessLevel:
@@ -149,6 +149,8 @@ class ClientAuthenticator:
             raise self._refusal(client, f"{name!r} is no user with the rule +@{SERVICE}")
         if not (keys := self._guard.sasl_keys(name)):
             raise self._refusal(client, f"set the password of {name!r} again, by ACL SETUSER")
+        if self._tried_keys.get(user) != keys:  # the failures may have had the new password
+            self._tried_keys[user], self._throttles[user] = keys, LoginThrottle()
         try:
             self._throttles[user].check(_source(client), user, token)
         except TooManyAttempts as error:
@@ -167,7 +169,7 @@ class ClientAuthenticator:
         """Disconnect each client that is logged in as a user whose rights have been revoked."""
         for user in [*self._throttles]:
             if self._right(user) is AccessLevel.NONE:
-                del self._throttles[user]
+                del self._throttles[user], self._tried_keys[user]
         for client in [*self._clients.values()]:
             users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
             demoted = SUPER in client.identities and self._right(DEFAULT) < AccessLevel.OPERATOR

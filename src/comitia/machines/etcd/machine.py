@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from hashlib import blake2b
 from itertools import chain, islice
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -345,6 +345,12 @@ class Etcd:
         """Return whether `command` is a lease keep-alive."""
         return command[0] == b"KEEPALIVE"
 
+    credential_words: ClassVar[tuple[bytes, ...]] = (b"AUTH", b"USER", b"ROLE")
+
+    def changes_credentials(self, command: Command) -> bool:
+        """See `CredentialOwner`."""
+        return command[0] in _USER_CHANGES
+
     def frees_space(self, command: Command) -> bool:
         """See `DeletionClassifier`."""
         return command[0] in (b"DELETE", b"COMPACT", b"TRIM")
@@ -551,6 +557,21 @@ _Execute = Callable[[Etcd, bytes, Any], Any]
 _Commands = dict[bytes, tuple[Callable[[bytes], Any], _Execute]]
 
 
+_USER_CHANGES = {
+    b"AUTHENABLE": AuthStore.enable,
+    b"AUTHDISABLE": AuthStore.disable,
+    b"USERADD": AuthStore.user_add,
+    b"USERDELETE": AuthStore.user_delete,
+    b"USERCHANGEPASSWORD": AuthStore.user_change_password,
+    b"USERGRANTROLE": AuthStore.user_grant_role,
+    b"USERREVOKEROLE": AuthStore.user_revoke_role,
+    b"ROLEADD": AuthStore.role_add,
+    b"ROLEDELETE": AuthStore.role_delete,
+    b"ROLEGRANTPERMISSION": AuthStore.role_grant_permission,
+    b"ROLEREVOKEPERMISSION": AuthStore.role_revoke_permission,
+}
+
+
 def _ask_users(how: Any, machine: Etcd, credentials: bytes, request: requests.AuthRequest) -> Any:
     return how(machine.users, credentials, request)
 
@@ -592,19 +613,7 @@ def _commands(writing: bool = True) -> _Commands:
         b"ALARM": (requests.AlarmRequest, Etcd._alarm),
         b"LOAD": (requests.ImportRequest, Etcd._load),
     }
-    for name, how in {
-        b"AUTHENABLE": AuthStore.enable,
-        b"AUTHDISABLE": AuthStore.disable,
-        b"USERADD": AuthStore.user_add,
-        b"USERDELETE": AuthStore.user_delete,
-        b"USERCHANGEPASSWORD": AuthStore.user_change_password,
-        b"USERGRANTROLE": AuthStore.user_grant_role,
-        b"USERREVOKEROLE": AuthStore.user_revoke_role,
-        b"ROLEADD": AuthStore.role_add,
-        b"ROLEDELETE": AuthStore.role_delete,
-        b"ROLEGRANTPERMISSION": AuthStore.role_grant_permission,
-        b"ROLEREVOKEPERMISSION": AuthStore.role_revoke_permission,
-    }.items():
+    for name, how in _USER_CHANGES.items():
         writes[name] = requests.AuthRequest, partial(_change_users, how)
     return {
         name: (msgspec.msgpack.Decoder(kind).decode, execute)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
+from typing import ClassVar
 
 from comitia._deprecated.members import old_members
 from comitia.extension import Packed
@@ -383,6 +384,12 @@ class Redis:
     def renews(self, command: Sequence[bytes]) -> bool:
         """Return whether `command` only renews a lock session; such commands get priority."""
         return tuple(without_restrictions(command)[:2]) == (b"COORDINATION.DO", b"RENEW")
+
+    credential_words: ClassVar[tuple[bytes, ...]] = (b"USER",)
+
+    def changes_credentials(self, command: Sequence[bytes]) -> bool:
+        """See `CredentialOwner`."""
+        return without_database(command)[0] in (b"USER", b"NOUSER")
 
     def frees_space(self, command: Sequence[bytes]) -> bool:
         """See `DeletionClassifier`."""

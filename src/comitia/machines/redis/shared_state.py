@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from comitia.machines.cluster_state import ClusterState
@@ -54,3 +55,12 @@ class RedisSharedState:
         """Let the machine own the state again."""
         self._attach()
         self._databases.discard()
+
+
+def users_after(users: Users, commands: Sequence[Command]) -> Users:
+    """Return what `commands` would make of `users`."""
+    latest = deque([users], maxlen=1)
+    state = RedisSharedState(ClusterState(), users, latest.append, attach=lambda: None)
+    state.apply(commands)
+    state.attach()
+    return latest[0]

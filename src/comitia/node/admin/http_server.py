@@ -58,6 +58,7 @@ from comitia.system.http_authorization import parse_authorization
 from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 from comitia.system.login_throttle import TooManyAttempts
+from comitia.system.operator_statistics import Excerpt, Reporter
 from comitia.system.posix import resource
 
 OPERATION_S = 15.0
@@ -71,6 +72,8 @@ CONNECTIONS = 128
 """Beyond this many connections, idle ones are closed; fewer if the limit on open files is low."""
 LISTEN_BACKLOG = 32
 """How many connections may wait to be accepted."""
+LOCAL_PATHS = ("/log", "/profile", "/number")
+"""These show no data, and an operator needs them for a node that cannot complete its start."""
 
 log = Logger("comitia.host")
 
@@ -176,13 +179,15 @@ class AdminApi:
         addresses: dict[str, str],
         is_operator: Callable[[str, str, str], bool] = lambda user, password, source: True,
         events: EventLog | None = None,
+        why_users_unknown: Callable[[], str | None] = lambda: None,
     ) -> None:
         """Create the admin API of the node `host`.
 
         `addresses` maps the name of each front end to its address.  The callback
         `is_operator(user, password, address)` decides who may make changes or read the data.
+        While `why_users_unknown` returns a reason, its verdict counts only for `LOCAL_PATHS`.
         """
-        self._is_operator = is_operator
+        self._is_operator, self._why_users_unknown = is_operator, why_users_unknown
         self._host, self._addresses = host, addresses
         self._metrics = Metrics(host)
         self._digest_task: asyncio.Task[dict[str, object]] | None = None
@@ -361,7 +366,7 @@ class AdminApi:
         except MALFORMED as error:
             return error_response(400, str(error))
         reporters = self._host.application.reporters
-        found = {name: reporter.excerpt(prefix) for name, reporter in reporters.items()}
+        found = {name: _excerpt(reporter, prefix) for name, reporter in reporters.items()}
         return json_response(
             {name: excerpt for name, excerpt in found.items() if excerpt is not None}
         )
@@ -537,6 +542,8 @@ class AdminApi:
         without = request.query_params.getlist("without")
         try:
             await asyncio.wait_for(self._host.operations.catch_up(), OPERATION_S)
+            if (refusal := self._refuse_non_operator(request)) is not None:
+                return refusal  # this member has only now learned of a new password
             compares = request.query_params.get("compare") != "false"
             confirm = await self.verifications.confirm_backup(without) if compares else None
             host, copy = self._host, self._host.snapshots.copy(without)
@@ -592,6 +599,9 @@ class AdminApi:
 
     def _refuse_non_operator(self, request: Request) -> Response | None:
         """Authenticate `request`: return None if its user is an administrator, else an error."""
+        unknown = self._why_users_unknown()
+        if unknown is not None and request.scope["path"] not in LOCAL_PATHS:
+            return error_response(503, unknown)
         user, password = parse_authorization(request.headers.get("authorization", ""))
         try:
             admitted = self._is_operator(
@@ -599,6 +609,8 @@ class AdminApi:
             )
         except TooManyAttempts as error:
             return error_response(429, str(error))
+        if not admitted and unknown is not None:
+            return error_response(503, unknown)
         if not admitted:
             hint = "the password is wrong, or its user may not do everything; " if password else ""
             return error_response(
@@ -634,6 +646,12 @@ class AdminApi:
         except OSError as error:
             return error_response(500, f"not done: {error}")
         return json_response({"done": True, **(details or {})})
+
+
+def _excerpt(reporter: Reporter, prefix: bytes) -> Excerpt | None:
+    """An unavailable service shows nothing: its own users may be outdated."""
+    excerpt, reason = reporter.excerpt(prefix), reporter.unavailable
+    return excerpt if excerpt is None or reason is None else Excerpt(error=reason)
 
 
 class _BackupResponse(StreamingResponse):

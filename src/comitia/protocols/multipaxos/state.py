@@ -6,7 +6,7 @@ slots before them, and the leader's highest ballot, so that no ballot is ever us
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import ClassVar
 
 from comitia.kernel import (
@@ -187,6 +187,12 @@ class State(LeasingReplica):
     @property
     def snapshot_slot(self) -> Slot:
         return self.snapshot.slot
+
+    def stored_values(self, after: Slot) -> Iterable[bytes]:
+        for slot in range(after + 1, self.accepted.last + 1):
+            if (pvalue := self.accepted[slot]) is None:
+                return
+            yield pvalue.command.value
 
     @property
     def decided_slot(self) -> Slot:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import ClassVar, Final
 
 from comitia.kernel import (
@@ -142,3 +142,6 @@ class State(LeasingReplica):
     @property
     def snapshot_slot(self) -> Slot:
         return self.snapshot.index
+
+    def stored_values(self, after: Slot) -> Iterable[bytes]:
+        return (self.log[slot].value for slot in range(after + 1, self.log.last + 1))

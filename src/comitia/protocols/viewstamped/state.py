@@ -7,7 +7,7 @@ holds the configuration at the checkpoint and all later configurations (section 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import ClassVar
 
 from comitia.kernel import BYTES_A_MS, Log, Map, NodeId, Read, Reconfigure
@@ -169,6 +169,11 @@ class State(LeasingReplica):
     @property
     def snapshot_slot(self) -> int:
         return self.checkpoint.op_number
+
+    def stored_values(self, after: int) -> Iterable[bytes] | None:
+        if not self.keeps_log:
+            return None
+        return (self.log[slot].value for slot in range(after + 1, self.log.last + 1))
 
     @property
     def decided_slot(self) -> int:

@@ -4,7 +4,7 @@ current epoch (f.a), and its history of transactions.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import ClassVar, Final
 
 from comitia.kernel import (
@@ -204,6 +204,9 @@ class State(LeasingReplica):
     @property
     def snapshot_slot(self) -> Slot:
         return self.snapshot.slot
+
+    def stored_values(self, after: Slot) -> Iterable[bytes]:
+        return (self.history[slot].value for slot in range(after + 1, self.history.last + 1))
 
     @property
     def last_zxid(self) -> Zxid:

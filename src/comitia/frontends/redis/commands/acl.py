@@ -55,6 +55,8 @@ def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
         return LOADING
     if not isinstance(connection.server.backend, ReplicatedService):
         return _NO_LOG
+    if connection.server.backend.credentials.pending:  # `first_rules` needs decided users
+        return LOADING
     return submit if connection.server.allows(1) else TOO_NEW
 
 

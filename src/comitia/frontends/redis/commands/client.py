@@ -43,6 +43,8 @@ def _authenticate(connection: ClientState, name: bytes, password: bytes) -> None
             name, password, connection.address.rpartition(":")[0].strip("[]")
         )
     except TooManyAttempts as error:
+        if server.loading:  # the passwords that were counted may turn out to be right
+            raise CommandError(LOADING) from error
         server.access.note(connection, AclDenial("auth", b"AUTH"), name)
         raise CommandError(Failure(f"WRONGPASS {error}")) from error
     if user is None:
@@ -72,7 +74,7 @@ def auth(connection: ClientState, args: Args) -> Action:
     if len(args) > 3:
         return SYNTAX_ERROR
     if len(args) == 2 and connection.server.access.all_users[DEFAULT].nopass:
-        return _NO_PASSWORD
+        return _NO_PASSWORD if connection.server.access.knows_users else LOADING
     _authenticate(connection, DEFAULT if len(args) == 2 else args[1], args[-1])
     return OK
 
