@@ -89,6 +89,7 @@ def test_what_was_acknowledged_before_a_backup_is_in_the_cluster_made_of_it(
     cluster: LocalCluster, name: str, tmp_path: Path
 ) -> None:
     asked = client(cluster)
+    asked.config_set("script-max-commands", 300_000)
     asked.set("soon over", "x", px=1)
     asked.set("long", "x", pxat=4_102_444_800_000)
     with writing(cluster) as acknowledged:
@@ -107,6 +108,8 @@ def test_what_was_acknowledged_before_a_backup_is_in_the_cluster_made_of_it(
         new.start_all()
         assert {status.node for status in new.wait_until_served()} == {1, 2, 3}
         assert wait(lambda: digests(new), "digests") == {taken["digest"]}
+        for id in new.ports:
+            assert client(new, id).config_get("script-*") == {"script-max-commands": "300000"}
         values = client(new).mget([f"w{number}" for number in range(before)])
         assert values == [b"w%d" % number for number in range(before)]
         assert client(new).get("soon over") is None

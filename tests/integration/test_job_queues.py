@@ -8,9 +8,12 @@ import shutil
 import subprocess
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
+from processes import Cluster, serving
 from test_frameworks import cluster, patiently, port
 
 __all__ = ["cluster", "port"]
@@ -73,13 +76,49 @@ events.on("completed", ({ jobId, returnvalue }) => { results[jobId.slice(1)] = +
 """
 
 
-def test_jobs_of_bullmq_are_done(port: int) -> None:
+def run_bullmq(program: str, port: int, timeout_s: float) -> Any:
     if shutil.which("node") is None:
         pytest.skip("node is not installed")
     if subprocess.run(["node", "-e", "require('bullmq')"], capture_output=True).returncode:
         pytest.skip("npm install bullmq, and NODE_PATH to where it is")
     done = subprocess.run(
-        ["node", "-e", BULLMQ, str(port)], capture_output=True, text=True, timeout=120
+        ["node", "-e", program, str(port)], capture_output=True, text=True, timeout=timeout_s
     )
     assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout) == {f"{number}": 2 * number for number in range(50)}
+    return json.loads(done.stdout)
+
+
+def test_jobs_of_bullmq_are_done(port: int) -> None:
+    assert run_bullmq(BULLMQ, port, 120) == {f"{number}": 2 * number for number in range(50)}
+
+
+DRAIN = """
+const { Queue } = require("bullmq");
+const Redis = require("ioredis");
+(async () => {
+  const connection = new Redis({ host: "127.0.0.1", port: Number(process.argv[1]) });
+  const queue = new Queue("large", { connection });
+  const jobs = Array.from({ length: 500 }, (_, number) => ({ name: "job", data: { number } }));
+  for (let added = 0; added < 100000; added += jobs.length) await queue.addBulk(jobs);
+  const error = await queue.drain().catch((error) => error.message);
+  const stuck = await queue.getWaitingCount();
+  await connection.config("SET", "script-max-commands", 1000000);
+  await queue.drain();
+  const hashes = (await connection.keys("bull:large:[0-9]*")).length;
+  console.log(JSON.stringify([error, stuck, await queue.getWaitingCount(), hashes]));
+  process.exit(0);
+})();
+"""
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(1500)
+@pytest.mark.usefixtures("patience")
+def test_bullmq_drains_100000_jobs_under_a_raised_limit(tmp_path: Path) -> None:
+    own = Cluster(tmp_path)
+    with serving(own):
+        error, stuck, waiting, hashes = run_bullmq(DRAIN, own.redis[own.leader()], 1200)
+        assert "script-max-commands" in error
+        assert (stuck, waiting, hashes) == (100_000, 0, 0)
+        own.settle()
+        own.assert_equal_replicas()

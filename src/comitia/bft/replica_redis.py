@@ -16,7 +16,7 @@ from comitia.machines.cluster_state import UnsupportedLevel
 from comitia.machines.redis import Redis
 from comitia.machines.redis.databases import Databases, without_database
 from comitia.machines.redis.machine import Execute
-from comitia.machines.redis.transactions import INTERNAL, decode_exec
+from comitia.machines.redis.transactions import INTERNAL, decode_exec, is_internal
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, OnReplies
 from comitia.system.logging import Logger
@@ -66,7 +66,8 @@ class ReplicaRedis(Redis):
             self._for_client = False
 
     def _refusal(self, command: Command) -> Failure | None:
-        return NOT_FOR_CLIENTS if self._for_client and command[0] in MEMBERS_ONLY else None
+        is_refused = self._for_client and command[0] in MEMBERS_ONLY
+        return NOT_FOR_CLIENTS if is_refused and is_internal(command[0], self.level) else None
 
     def _execute(self, commands: Sequence[Command]) -> list[Reply]:
         execute = super()._execute

@@ -33,7 +33,11 @@ from comitia.frontends.redis.actions import BlockingCommand, DeferredReply
 from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES
 from comitia.frontends.redis.outages import RefusalClock, cork
-from comitia.frontends.redis.pipeline import CommandBatch
+from comitia.frontends.redis.pipeline import (
+    PUBLISHING_SCRIPTS,
+    CommandBatch,
+    with_subscriber_counts,
+)
 from comitia.frontends.redis.pipeline_abort import ABORT_TIMEOUT_S, SILENCE_S, replies_of, silence_s
 from comitia.frontends.redis.shared_state import ServerState
 from comitia.machines.exactly_once import NOT_BUILT
@@ -290,11 +294,13 @@ class RedisConnection(ClientState):
             command = find(args[0])
             if command is None or not command[1] <= len(args) <= command[2]:
                 return False
-            writes = command[0]
+            writes, has_scripts = command[0], args[0] in PUBLISHING_SCRIPTS
         else:
             lengths = set(map(len, commands))
             shortest, longest, all_fit = min(lengths), max(lengths), True
-            for name in set(map(_name, commands)):
+            names = set(map(_name, commands))
+            has_scripts = not PUBLISHING_SCRIPTS.isdisjoint(names)
+            for name in names:
                 command = find(name)
                 if command is None:
                     return False
@@ -305,11 +311,14 @@ class RedisConnection(ClientState):
                     _, least, most = self.plain[args[0]]
                     if not least <= len(args) <= most:
                         return False
-        self.last_command = commands[-1][0]
+        self.last_command, sent = commands[-1][0], commands
         if self.database:
             if not self.server.level:
                 return False
             commands = [with_database(self.database, args) for args in commands]
+        if has_scripts and self.server.subscriptions:
+            pairs = zip(sent, commands, strict=True)
+            commands = [with_subscriber_counts(self, *pair) for pair in pairs]
         backend = self._refusing or self.server.backend
         if self._due:  # behind plain writes: see `take_while_busy`
             assert type(backend) is ReplicatedService

@@ -61,6 +61,11 @@ class DatabaseEvents:
         return self._databases.scripts
 
     @property
+    def script_commands(self) -> int:
+        """Return the value of `script-max-commands`."""
+        return self._databases.script_commands
+
+    @property
     def keyspace_events(self) -> str:
         """Return the value of `notify-keyspace-events`."""
         return self._databases.events

@@ -19,6 +19,8 @@ from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.key_access import ACL_LEVEL
+from comitia.machines.redis.module_commands import with_module_hint
+from comitia.machines.redis.scripts.receivers import RECEIVERS_LEVEL, with_receivers
 from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.system import time
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
@@ -30,6 +32,8 @@ HTTP = frozenset({b"POST", b"HOST:"})
 """Lines of an HTTP request.  A browser may have been tricked into sending commands as a body, so
 the connection is closed.
 """
+PUBLISHING_SCRIPTS = frozenset(b"EVAL EVALSHA FCALL eval evalsha fcall".split())
+"""The commands whose scripts may publish, in both spellings of the fast path."""
 
 
 class CommandBatch:
@@ -178,7 +182,7 @@ def _reject_invalid(connection: ClientState, args: list[bytes], error: Failure) 
         return (NO_REPLY,)
     if name == b"EXEC":
         return (connection.transaction.refuse(connection.id, error),)
-    return _reject(connection, error)
+    return _reject(connection, with_module_hint(name, error))
 
 
 def _is_oversized_restore(args: Sequence[bytes], in_parts: bool) -> bool:
@@ -219,9 +223,22 @@ def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) ->
         return addressed
     if connection.restricted and connection.user is not None:
         addressed = [b"AS", connection.user.name, *addressed]
-    return (
-        [b"TIGHT", *addressed] if connection.server.out_of_memory and command.writes else addressed
-    )
+    if connection.server.out_of_memory and command.writes:
+        addressed = [b"TIGHT", *addressed]
+    return with_subscriber_counts(connection, args, addressed)
+
+
+def with_subscriber_counts(
+    connection: ClientState, args: Sequence[bytes], logged: list[bytes]
+) -> list[bytes]:
+    """Return `logged`, the log's form of `args`, with the counts that a script's PUBLISH needs."""
+    server = connection.server
+    if args[0].upper() not in PUBLISHING_SCRIPTS or server.db_events is None:
+        return logged
+    receivers = server.subscriptions.receivers_among(args[3:])
+    if receivers and server.allows(RECEIVERS_LEVEL):
+        return with_receivers(logged, receivers)
+    return logged
 
 
 def publish_reply(connection: ClientState, args: Sequence[bytes], reply: Reply) -> Reply:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from comitia.machines.redis import DATA
 from comitia.machines.redis.databases import without_database
+from comitia.machines.redis.scripts.receivers import RECEIVERS
 from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.state_machine import Command
 from comitia.service.command_stats import CommandNaming
@@ -20,9 +21,11 @@ class RedisCommandNaming(CommandNaming):
     runs as.
     """
 
-    prefixes = _DATABASES | {b"AS", b"TIGHT"}
+    prefixes = _DATABASES | {b"AS", b"TIGHT", RECEIVERS}
     bundle = b"EXEC"
-    hidden = frozenset({"USER", "NOUSER", "LEVEL", "NOTIFY", "LIMIT", "QUOTA", "USED"})
+    hidden = frozenset(
+        {"USER", "NOUSER", "LEVEL", "NOTIFY", "LIMIT", "QUOTA", "SCRIPTLIMIT", "USED"}
+    )
     short = frozenset({each.name for each in DATA if "fast" in each.flags}) | {
         "SET", "SETEX", "PSETEX", "WATCH", "UNWATCH", "AWAIT", "LEVEL",
     }  # fmt: skip

@@ -19,8 +19,9 @@ import msgspec
 
 from comitia.frontends.redis.local_replica_access import DatabaseEvents
 from comitia.frontends.redis.member_addresses import ReplicationView
-from comitia.machines.redis.glob import Matcher, matcher
+from comitia.machines.redis.glob import Matcher, literal_prefix, matcher
 from comitia.machines.redis.key_listeners import Publication
+from comitia.machines.redis.scripts.receivers import Receivers
 from comitia.machines.reply import Push, Reply
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, Reason
@@ -39,6 +40,9 @@ SDOWN = b"+sdown"
 """The channel for a member that is down; node-redis listens to it, and not to `SWITCH_MASTER`."""
 PROBE_READ = [b"EXISTS", b""]
 """A cheap linearizable read, which shows that this member is up to date and not cut off."""
+
+MAX_MATCHED_WORDS, MAX_MATCHED_BYTES = 1000, 1024
+"""How many words of a script are matched against the patterns, and how long each may be."""
 
 NAME_OVERHEAD = 64
 """The approximate memory that a stored name takes beyond its own bytes."""
@@ -108,6 +112,7 @@ class Subscriptions:
         """The source of messages; None if there is none."""
         self._all: dict[bytes, dict[bytes, Subscribers]] = {CHANNEL: {}, PATTERN: {}, SHARD: {}}
         self._matchers: dict[bytes, Matcher] = {}  # of the patterns, which no cache may evict
+        self._prefixes: tuple[bytes, ...] | None = None  # of the patterns; None after a change
         self._due: dict[Subscriber, list[bytes]] = {}  # messages not yet written
         self._timers: list[asyncio.TimerHandle] = []  # while any client subscribes
         self._failed = 0  # failed checks in a row
@@ -124,6 +129,7 @@ class Subscriptions:
         self._all[kind].setdefault(name, {})[connection] = None
         if kind == PATTERN and name not in self._matchers:
             self._matchers[name] = matcher(name)
+            self._prefixes = None
         known = connection.subscribed.setdefault(kind, {})
         if name not in known:
             known[name] = None
@@ -160,6 +166,7 @@ class Subscriptions:
                 del self._all[kind][name]
                 if kind == PATTERN:
                     del self._matchers[name]
+                    self._prefixes = None
             if not self:
                 self._end()
         if not any(connection.subscribed.values()):
@@ -228,6 +235,23 @@ class Subscriptions:
             return len(self._all[SHARD].get(channel, ()))
         fitting = self._matching(channel).values()
         return len(self._all[CHANNEL].get(channel, ())) + sum(map(len, fitting))
+
+    def receivers_among(self, words: Sequence[bytes]) -> Receivers:
+        """Count this member's receivers for those of a script's `words` that have any."""
+        channels, shards = self._all[CHANNEL], self._all[SHARD]
+        found = {
+            word: (len(channels.get(word, ())), len(shards.get(word, ())))
+            for word in words
+            if word in channels or word in shards
+        }
+        if self._matchers:
+            if self._prefixes is None:
+                self._prefixes = tuple({*map(literal_prefix, self._matchers)})
+            for word in words[:MAX_MATCHED_WORDS]:
+                may_match = len(word) <= MAX_MATCHED_BYTES and word.startswith(self._prefixes)
+                if may_match and (count := self.count_receivers((b"PUBLISH", word))):
+                    found[word] = count, len(shards.get(word, ()))
+        return found
 
     # -- noticing missed messages --
 

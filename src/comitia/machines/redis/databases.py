@@ -30,7 +30,9 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import KeyspaceNotifier
 from comitia.machines.redis.lru import LruTracker
 from comitia.machines.redis.rng import DeterministicRng
+from comitia.machines.redis.scripts.receivers import Receivers
 from comitia.machines.redis.scripts.script_cache import ScriptCache
+from comitia.machines.redis.scripts.work_limit import DEFAULT_COMMANDS
 from comitia.machines.redis.value_cache import ValueCache
 from comitia.machines.redis.version import REDIS_8_LEVEL
 from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
@@ -72,6 +74,7 @@ class SnapshotHeader(msgspec.Struct, array_like=True):
     limit: tuple[int, str] = NO_LIMIT
     most_elements: int = 0
     store: Literal["memory", "disk"] = "memory"
+    script_commands: int = DEFAULT_COMMANDS
 
 
 _decode = msgspec.msgpack.Decoder(SnapshotHeader).decode
@@ -123,6 +126,8 @@ class Databases:
         """The recently used keys, if the eviction policy is LRU."""
         self.most_elements = 0
         """The limit on a value's elements, 0 for none: see `element_limit.py`."""
+        self.script_commands = DEFAULT_COMMANDS
+        """The limit on a script's work: see `scripts/work_limit.py`."""
         self.notifier: KeyspaceNotifier | None = None
         """Publishes keyspace events, if they are enabled and a client of this member subscribes."""
         self.rng = self._replicated_rng = DeterministicRng()
@@ -142,6 +147,8 @@ class Databases:
         """
         self.caller: AclUser | None = None
         """The user who runs the current script; None if that user may do everything."""
+        self.receivers: Receivers = {}
+        """The subscribers of the channels that the current script names."""
         self.memory_full = False
         """Whether maxmemory is reached, so that the current script may not add data."""
         self.calls: ScriptCallStats | None = None
@@ -298,7 +305,12 @@ class Databases:
         )
         if self.cluster.level:
             head = (*head, self.cluster.level, self._replicated_rng.drawn, *self._settings())
-        return as_chunk((*head, self.store) if self.store == "disk" else head)
+        later = self._later_settings()
+        return as_chunk((*head, self.store, *later) if later or self.store == "disk" else head)
+
+    def _later_settings(self) -> tuple[int, ...]:
+        """Return script-max-commands, unless it has its default, as in all older versions."""
+        return () if self.script_commands == DEFAULT_COMMANDS else (self.script_commands,)
 
     def _settings(self) -> Settings:
         """Return the replicated settings in the order in which `SnapshotHeader` stores them.
@@ -349,6 +361,7 @@ class Databases:
             self.raise_to(header.level)
             self.events = header.events
             self.limit, self.most_elements = header.limit, header.most_elements
+            self.script_commands = header.script_commands
             self.update_lru()
             for chunk in chunks:
                 part = snapshot_chunks.decode(chunk)
@@ -378,7 +391,7 @@ class Databases:
         cluster, drawn = self.cluster, self._replicated_rng.drawn
         return chain(
             single_part("clock and level", (cluster.time_ms, cluster.level, drawn), query),
-            single_part(USERS, self._settings(), query),
+            single_part(USERS, (*self._settings(), *self._later_settings()), query),
             single_part("watched keys", self.watches.rows(), query),
             self.scripts.contents(query),
             self.coordination.contents(query) if self.coordination.used else (),

@@ -26,6 +26,11 @@ def matcher(pattern: bytes) -> Matcher:
     return compiled
 
 
+def literal_prefix(pattern: bytes) -> bytes:
+    """Return bytes with which every match of `pattern` begins."""
+    return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
+
+
 def _compile(pattern: bytes) -> Matcher:
     pieces = [bytearray()]  # regular expressions of the pieces between the stars
     position = 0

@@ -31,7 +31,13 @@ from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, Datab
 from comitia.machines.redis.reply_limit import execute_within_budget, may_repeat_data
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.redis.shared_state import RedisSharedState
-from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
+from comitia.machines.redis.transactions import (
+    INTERNAL,
+    MANY,
+    decode_exec,
+    is_internal,
+    without_restrictions,
+)
 from comitia.machines.redis.types.value_base import Container
 from comitia.machines.redis.value_cache import StoreStatistics
 from comitia.machines.reply import Reply
@@ -72,7 +78,7 @@ def _bounds(level: int, on_disk: bool) -> dict[bytes, tuple[Function, int, int]]
             if on_disk or may_repeat_data(command):
                 function = partial(execute_within_budget, command)
             bounds[name] = (function, abs(command.arity), most)
-    return bounds | INTERNAL
+    return bounds | {name: each for name, each in INTERNAL.items() if is_internal(name, level)}
 
 
 _BOUNDS = [_bounds(level, on_disk=False) for level in range(LEVEL + 1)]
@@ -477,6 +483,11 @@ class Redis:
     def most_elements(self) -> int:
         """The maximum number of elements in one value, such as a list; 0 means no limit."""
         return self._databases.most_elements
+
+    @property
+    def script_commands(self) -> int:
+        """The value of script-max-commands."""
+        return self._databases.script_commands
 
     @property
     def events(self) -> str:

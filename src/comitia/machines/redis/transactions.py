@@ -16,6 +16,8 @@ from comitia.machines.redis.element_limit import quota
 from comitia.machines.redis.eviction import limit, used, victims, weigh
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import flags_of
+from comitia.machines.redis.scripts import work_limit
+from comitia.machines.redis.scripts.receivers import RECEIVERS, RECEIVERS_LEVEL, decode_receivers
 from comitia.machines.redis.store_choice import choose_store
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.version import REDIS_8_LEVEL
@@ -65,7 +67,13 @@ def exec_(db: Keyspace, args: Args) -> Reply:
     expired = any(databases[n].expired(key) for n, key in databases.watches.places_of(watcher))
     if not databases.watches.unwatch(watcher) or expired:
         return NULL_ARRAY
-    return [_run_restricted(db, command) for command in queued]
+    return [_run_queued(db, command) for command in queued]
+
+
+def _run_queued(db: Keyspace, args: Args) -> Reply:
+    if args[0] == RECEIVERS and is_internal(RECEIVERS, db.databases.cluster.level):
+        return run_with_receivers(db, args)
+    return _run_restricted(db, args)
 
 
 def set_user(db: Keyspace, args: Args) -> Reply:
@@ -115,6 +123,18 @@ def run_without_memory(db: Keyspace, args: Args) -> Reply:
         db.databases.memory_full = False
 
 
+def run_with_receivers(db: Keyspace, args: Args) -> Reply:
+    """RECEIVERS counts command ...: the outermost prefix of a script; see `receivers.py`."""
+    command = args[2:]
+    if not command or (receivers := decode_receivers(args[1], command)) is None:
+        return _MALFORMED
+    db.databases.receivers = receivers
+    try:
+        return _run_restricted(db, command)
+    finally:
+        db.databases.receivers = {}
+
+
 def _run_restricted(db: Keyspace, args: Args) -> Reply:
     """Execute a command that may begin with the internal prefixes `TIGHT` and `AS name`.
 
@@ -127,11 +147,9 @@ def _run_restricted(db: Keyspace, args: Args) -> Reply:
 
 
 def without_restrictions(command: Args) -> Args:
-    """Strip the internal prefixes `TIGHT` and `AS name` from `command`, and return the rest.
-
-    These prefixes restrict what a script may do.  `TIGHT` means that maxmemory is reached, and `AS
-    name` means that the ACL of the user `name` applies.
-    """
+    """Return `command` without the internal prefixes `RECEIVERS counts`, `TIGHT` and `AS name`."""
+    if command[0] == RECEIVERS and len(command) > 2:
+        command = command[2:]
     if command[0] == b"TIGHT" and len(command) > 1:
         command = command[1:]
     return command[2:] if command[0] == b"AS" and len(command) > 2 else command
@@ -153,6 +171,15 @@ def notify(db: Keyspace, args: Args) -> Reply:
     """
     db.databases.events = flags_of(args[1])
     db.databases.update_notifier()
+    return OK
+
+
+def limit_scripts(db: Keyspace, args: Args) -> Reply:
+    """SCRIPTLIMIT commands: an internal command that sets script-max-commands."""
+    commands = integer(args[1])
+    if not work_limit.DEFAULT_COMMANDS <= commands <= work_limit.MAX_COMMANDS:
+        return _MALFORMED
+    db.databases.script_commands = commands
     return OK
 
 
@@ -201,14 +228,22 @@ INTERNAL = {
     b"NOUSER": (delete_users, 2, MANY),
     b"AS": (as_user, 3, MANY),
     b"TIGHT": (run_without_memory, 2, MANY),
+    RECEIVERS: (run_with_receivers, 3, MANY),
+    b"SCRIPTLIMIT": (limit_scripts, 2, 2),
     b"AWAIT": (await_, 3, MANY),
 }
 """(function, least and most arguments) of each command that only members send.
 
-The front end creates the first three from clients' commands of the same names, NOTIFY, LIMIT and
-QUOTA from CONFIG SET, and those about users from ACL.  The service sends LEVEL, AWAIT serves
-blocked clients, and STORE applies the setting of that name.
+The front end creates the first three from clients' commands of the same names, NOTIFY, LIMIT, QUOTA
+and SCRIPTLIMIT from CONFIG SET, and those about users from ACL.  The service sends LEVEL, AWAIT
+serves blocked clients, and STORE applies the setting of that name.
 """
+_FIRST_LEVELS = {RECEIVERS: RECEIVERS_LEVEL, b"SCRIPTLIMIT": work_limit.SETTING_LEVEL}
+
+
+def is_internal(name: bytes, level: int) -> bool:
+    """Return whether `name` is an internal command at the feature `level`."""
+    return name in INTERNAL and level >= _FIRST_LEVELS.get(name, 0)
 
 
 def encode_exec(client: bytes, queued: Iterable[Args]) -> list[bytes]:

@@ -17,6 +17,7 @@ from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of
 from comitia.machines.redis.eviction import POLICIES
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.keyspace_events import flags_of
+from comitia.machines.redis.scripts import work_limit
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service.connection import MAX_UNREAD_BYTES
 from comitia.service.listener import KEEP_ALIVE_S
@@ -35,6 +36,8 @@ PASSWORD = b"requirepass"
 """The password of the user `default`; it is replicated like a change by ACL SETUSER."""
 ELEMENTS = b"value-max-elements"
 """A replicated setting that redis-server lacks: see `comitia.machines.redis.element_limit`."""
+SCRIPT_COMMANDS = work_limit.SETTING.encode()
+"""Another one: see `comitia.machines.redis.scripts.work_limit`."""
 
 
 def _limit(name: bytes, value: bytes, before: tuple[int, str]) -> tuple[int, str]:
@@ -153,8 +156,20 @@ def _between(name: bytes, value: bytes, least: int, most: int) -> int:
     return number
 
 
+def _script_limit(server: ServerState, value: bytes) -> list[bytes]:
+    """Return the command that sets script-max-commands to `value`.  Raises CommandError."""
+    limit = _between(SCRIPT_COMMANDS, value, work_limit.DEFAULT_COMMANDS, work_limit.MAX_COMMANDS)
+    if server.db_events is None:
+        why = "is fixed on PBFT, and on protocols without a log"
+        raise CommandError(Failure(f"ERR CONFIG SET failed - {work_limit.SETTING} {why}"))
+    if not server.allows(work_limit.SETTING_LEVEL):
+        raise CommandError(server.too_new(work_limit.SETTING_LEVEL))
+    return [b"SCRIPTLIMIT", b"%d" % limit]
+
+
 def _settings(server: ServerState) -> dict[bytes, bytes]:
     events = server.subscriptions.db_events
+    script_commands = work_limit.DEFAULT_COMMANDS if events is None else events.script_commands
     most, policy = (0, "noeviction") if server.limiter is None else server.limiter.limit
     return {
         b"appendfsync": b"always",
@@ -166,6 +181,7 @@ def _settings(server: ServerState) -> dict[bytes, bytes]:
         MAXMEMORY: b"%d" % most,
         POLICY: policy.encode(),
         ELEMENTS: b"%d" % (0 if server.limiter is None else server.limiter.most_elements),
+        SCRIPT_COMMANDS: b"%d" % script_commands,
         **IGNORED_SETTINGS,
         EVENTS: b"" if events is None else events.keyspace_events.encode(),
         b"port": b"%d" % server.port,
@@ -206,7 +222,7 @@ def config_set(connection: ClientState, args: Args) -> Action:
     for_all: list[bytes] = []
     limit: tuple[int, str] | None = None
     numbers: dict[bytes, int] = {}
-    for alone in (EVENTS, ELEMENTS, PASSWORD):
+    for alone in (EVENTS, ELEMENTS, SCRIPT_COMMANDS, PASSWORD):
         if alone in map(bytes.lower, args[2::2]) and len(args) > 4:
             return Failure(f"ERR CONFIG SET failed - set {alone.decode()} by itself")
     seen = set[bytes]()
@@ -227,6 +243,8 @@ def config_set(connection: ClientState, args: Args) -> Action:
             for_all = [b"LIMIT", b"%d" % limit[0], limit[1].encode()]
         elif name.lower() == ELEMENTS and connection.server.limiter is not None:
             for_all = [b"QUOTA", b"%d" % _between(ELEMENTS, value, 0, INT64_MAX)]
+        elif name.lower() == SCRIPT_COMMANDS:
+            for_all = _script_limit(connection.server, value)
         elif name.lower() == PASSWORD and connection.server.limiter is not None:
             rules = [b"resetpass", b"#" + hash_password(value)] if value else [b"nopass"]
             for_all = [b"USER", DEFAULT, *rules]

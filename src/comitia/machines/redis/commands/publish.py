@@ -21,7 +21,7 @@ def publish(db: Keyspace, args: Args) -> Reply:
     """PUBLISH channel message"""
     db.databases.publish(args[1], args[2])
     # members have different subscribers: the member that received the command counts its own
-    return 0
+    return db.databases.receivers.get(args[1], (0, 0))[0]
 
 
 @commands.command(
@@ -32,4 +32,4 @@ def publish(db: Keyspace, args: Args) -> Reply:
 def spublish(db: Keyspace, args: Args) -> Reply:
     """SPUBLISH shardchannel message"""
     db.databases.publish(args[1], args[2], sharded=True)
-    return 0
+    return db.databases.receivers.get(args[1], (0, 0))[1]

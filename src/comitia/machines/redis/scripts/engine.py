@@ -30,6 +30,7 @@ from comitia.machines.redis.command_spec import (
 from comitia.machines.redis.key_access import ACL_LEVEL
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import KeyspaceNotifier
+from comitia.machines.redis.module_commands import IN_SCRIPTS_LEVEL, with_module_hint
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.redis.scripts.conversion import (
     REFUSED,
@@ -54,17 +55,18 @@ from comitia.machines.redis.scripts.struct_library import (
     unpack,
 )
 from comitia.machines.redis.scripts.tail_calls import without_tail_calls
+from comitia.machines.redis.scripts.work_limit import DEFAULT_COMMANDS, SETTING, SETTING_LEVEL
 from comitia.machines.redis.types.doubles import shortest
 from comitia.machines.redis.version import REDIS_8_LEVEL, redis_version, version_number
 from comitia.machines.reply import OK, Failure, Reply, TypedReply
 from comitia.machines.reply_budget import ReplyBudget
 
 STEPS = 100_000_000
-"""The most instructions that a script may execute: an empty loop ends after 0.3 s."""
+"""The most instructions that a script may execute by default: an empty loop ends after 0.3 s."""
 MATCH_BUDGET = 10**10
 """A script's budget for pattern matching in C, in worst-case steps: see `patterns.lua`."""
-CALLS = 200_000
-"""A script's budget for commands: each costs 1, plus 1 for every eight arguments or results."""
+CALLS = DEFAULT_COMMANDS
+"""The default budget for commands: each costs 1, plus 1 for every eight arguments or results."""
 MEMORY = 128 << 20
 """The most memory that a script may use, in bytes."""
 HARD_MEMORY_LIMIT = 4 * MEMORY
@@ -88,6 +90,7 @@ COMPILED_BYTES = 8 << 20
 NO_ARGUMENTS = b"ERR Please specify at least one argument for this redis lib call", REFUSED
 NO_STRINGS = b"ERR Lua redis lib command arguments must be strings or integers", REFUSED
 TOO_LONG = b"ERR the script was ended: it takes too long; what it has written stays"
+_HOW_TO_RAISE = b"; CONFIG SET %b raises the limit" % SETTING.encode()
 TOO_LARGE = b"ERR the script was ended: it needs too much memory; what it has written stays"
 
 
@@ -177,11 +180,15 @@ class LuaEngine:
             "bad_name": BAD_NAME.encode(),
             "flags": lua.table_from({flag.encode(): True for flag in FLAGS}),
         }  # fmt: skip
+        for_lua, self._limits = (
+            lua.table_from({name.encode(): value for name, value in each.items()})
+            for each in (functions, limits)
+        )
+        self._setting: int | None = None
+        self._max_commands, self._too_long = CALLS, TOO_LONG
         engine = self._load("sandbox")(
-            *(
-                lua.table_from({name.encode(): value for name, value in each.items()})
-                for each in (functions, limits)
-            ),
+            for_lua,
+            self._limits,
             self._load("json"),
             self._load("msgpack"),
             self._load("patterns"),
@@ -295,8 +302,14 @@ class LuaEngine:
         return self._db is not None
 
     def _begin(self, db: Keyspace | None, reads: bool, allow_oom: bool = False) -> None:
-        self._db, self._only_reads, self._budget, self._version = db, reads, CALLS, 2
         self._level = 0 if db is None else db.databases.cluster.level
+        # Members load a library at different times, so no setting applies to that.
+        setting = (
+            None if db is None or self._level < SETTING_LEVEL else db.databases.script_commands
+        )
+        if setting != self._setting:
+            self._set_work_limit(setting)
+        self._db, self._only_reads, self._budget, self._version = db, reads, self._max_commands, 2
         if db is not None:
             self._results = db.databases.reply_budget
         if self._level > 1 and not self._at_level_2:
@@ -312,6 +325,14 @@ class LuaEngine:
         self._calls = None if db is None else db.databases.calls
         self._caller = None if db is None else db.databases.caller
         self._memory_full = db is not None and db.databases.memory_full and not allow_oom
+
+    def _set_work_limit(self, setting: int | None) -> None:
+        """Apply this value of script-max-commands; None where there is no such setting."""
+        self._setting, commands = setting, setting or DEFAULT_COMMANDS
+        self._max_commands = CALLS * commands // DEFAULT_COMMANDS
+        self._too_long = TOO_LONG if setting is None else TOO_LONG + _HOW_TO_RAISE
+        self._limits[b"steps"] = STEPS * commands // DEFAULT_COMMANDS
+        self._limits[b"too_long"] = self._too_long
 
     def abort(self, error: BaseException) -> None:
         """End the running script at its next command, and raise `error` instead of replying."""
@@ -400,7 +421,7 @@ class LuaEngine:
                 return NO_ARGUMENTS
             self._budget -= 1 if count < 8 else 1 + (count >> 3)
             if self._budget < 0:
-                return TOO_LONG, STOPPED
+                return self._too_long, STOPPED
             found = self._quick.get(args[0])
             if found is None:
                 reply = self._execute_other(args)
@@ -461,7 +482,7 @@ class LuaEngine:
         elements, size = _measure(reply)
         self._budget -= elements >> 3
         if self._budget < 0:
-            return TOO_LONG, STOPPED
+            return self._too_long, STOPPED
         if self._lua.get_memory_used() + size > MEMORY:
             self._free_memory(size)
             self._lua.gccollect()
@@ -526,7 +547,7 @@ class LuaEngine:
         if name in _NOT_FOR_SCRIPTS:
             return _NOT_ALLOWED
         if name not in _ARITIES:
-            return _UNKNOWN
+            return _UNKNOWN if self._level < IN_SCRIPTS_LEVEL else with_module_hint(name, _UNKNOWN)
         if len(args) not in _ARITIES[name]:
             return _WRONG_ARITY
         if self._caller is not None and self._level >= ACL_LEVEL and not self._allows(*args):
