@@ -56,6 +56,8 @@ from comitia.service.batching.request_gathering import RequestGathering
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback
 from comitia.service.replicated import ReplicatedService
 
+DIGESTS_LEVEL = 7
+"""From this feature level on, every replica takes VIEW-CHANGEs without batches."""
 MAX_DISPUTES = 8
 """The most reports of false replies that a replica verifies in one turn; clients repeat them."""
 FREE_QUERIES = 3
@@ -236,6 +238,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         node = host.node
         if isinstance(node, PbftReplica):
             self.agreement = self._keeper = RecordKeeper(host, node, self.machine, self)
+            node.excludes_first_release = lambda: self.level >= DIGESTS_LEVEL
             self._signer = ReplySigner(node) if node.audits else None
             self._gathering = RequestGathering(
                 tick_s=node.options.status_ms / 1000,

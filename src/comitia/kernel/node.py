@@ -76,6 +76,13 @@ class Out:
         """The time on this node's clock, constant during a step.  Use it only for leases."""
         raise NotImplementedError
 
+    def is_arriving(self, src: NodeId) -> bool:
+        """Return whether parts of a large message of `src` have just arrived.
+
+        This is a hint for timers, which `src` can fake.  The default is always legal.
+        """
+        return False
+
     def send(self, to: NodeId, message: Message) -> None:
         """Send `message` to node `to`, once this node's durable state is written to disk.
 

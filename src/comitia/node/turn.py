@@ -68,6 +68,9 @@ class Turn(Out):
             self._now = time.since_boot_ns() // 1000
         return self._now
 
+    def is_arriving(self, src: NodeId) -> bool:
+        return self._host.links.peer_is_sending(src)
+
     def send(self, to: NodeId, message: Message) -> None:
         self._messages.append((self._host.post, (to, message)))
 

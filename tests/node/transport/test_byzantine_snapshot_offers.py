@@ -34,6 +34,7 @@ class Wire:
     def __init__(self, lies: bool) -> None:
         self.byzantine, self.said = lies, []  # type: ignore[var-annotated]
         self.throttle, self.weigh = Throttle(lambda: 1), Mock()
+        self.peer_is_sending = lambda peer: False
 
     def send(self, to: int, kind: int, payload: bytes) -> bool:
         self.said.append((to, kind))
@@ -99,6 +100,8 @@ class Network:
             byzantine=True,
             throttle=Throttle(lambda: 1),
             weigh=Mock(),
+            peer_is_sending=lambda peer: False,
+            peer_is_receiving=lambda peer: False,
             send=send,
             flush=lambda: None,
         )

@@ -159,7 +159,7 @@ def test_who_has_forgotten_changes_views_only_when_it_can_tell_what_has_prepared
         world.step(id, lambda out, id=id: world.nodes[id].start_view_change(1, out))
     while not world.nodes[4].entered:
         world.deliver(world.flying[0])
-    world.lose(Prepare, to=4)
+        world.lose(Prepare, to=4)
     world.step(4, lambda out: world.nodes[4].start_view_change(2, out))
     assert not world.find(ViewChange, src=4)
     assert world.nodes[4].forgotten

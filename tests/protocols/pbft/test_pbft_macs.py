@@ -434,7 +434,7 @@ MUTANTS: list[tuple[Mutant, Callable[[], None]]] = [
     (
         edited(
             "one member's word makes a batch committed",
-            R.record_commit_reports,
+            R.execute_if_reported,
             "any(is_weak_certificate(matching, group) for group in trusted_groups)",
             "matching",
         ),

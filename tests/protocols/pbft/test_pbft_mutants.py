@@ -311,7 +311,7 @@ BY_RULE = [
         edited(
             "only the primary hears of a request",
             R.resend_requests,
-            "out.broadcast(self.others, request)",
+            "out.broadcast(to, request)",
             "out.send(self.leader or self.id, request)",
         ),
         rules.test_a_silent_primary_is_replaced_and_what_committed_stays,

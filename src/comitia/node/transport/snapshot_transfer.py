@@ -11,8 +11,7 @@ middle of a transfer.  It receives one snapshot at a time.
 
 If members may be Byzantine, each piece has a Merkle proof (`comitia.node.storage.merkle`).  A
 forged piece does no harm: verified pieces stay, and the next member that offers the same snapshot
-continues from there.  Nobody takes over a download that makes progress, or a liar could interrupt
-every one.  Instead up to f + 1 members send side by side, of which one is correct.
+continues from there.  `snapshot_sources.py` keeps a source from delaying the download.
 """
 
 from __future__ import annotations
@@ -45,6 +44,7 @@ from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.snapshot_sources import TRIAL_BYTES, SourceTrials
 from comitia.node.transport.throttle import SYNC_FRAMES
 from comitia.system import disk
 from comitia.system.fsync import sync, sync_directory
@@ -55,6 +55,8 @@ WINDOW_BYTES = 1 << 20
 """The most bytes in flight to one peer, so that messages never wait long behind a snapshot."""
 STALLED_S = 1.0
 """After this time without progress, a repeated offer asks where to continue."""
+SLOW_PIECE_S = 10.0
+"""How long a piece may take while bytes keep arriving."""
 MAX_FILE_BYTES = 1 << 62
 
 log = Logger("comitia.snapshots")
@@ -110,7 +112,8 @@ class IncomingSnapshot:
         In a Byzantine protocol, `digest` is the Merkle root against which each chunk is verified.
         In other protocols, `digest` is empty.
         """
-        self.progress_s = now_s
+        self.began_s = self.progress_s = now_s
+        self.is_trial = False
         self.offer, self.path, self.digest = offer, path, digest
         self.fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
         self.received_bytes = 0
@@ -167,6 +170,7 @@ class SnapshotTransfers:
         self._outgoing: dict[NodeId, OutgoingSnapshot] = {}
         self._incoming: dict[NodeId, IncomingSnapshot] = {}
         self._completed: dict[NodeId, tuple[SnapshotId, bytes]] = {}  # with their digests
+        self._trials = SourceTrials()
         self._furthest = 0, 0  # the slot and the offset of the furthest verified piece
         # A Byzantine peer can ask for one snapshot again and again.
         self._last_tree: dict[SnapshotId, MerkleTree] = {}
@@ -194,7 +198,7 @@ class SnapshotTransfers:
             outgoing.newest_slot = slot
             if outgoing.snapshot.slot == slot and outgoing.message != message:
                 outgoing.message = message  # the same snapshot, but the message of a later leader
-            elif now_s - outgoing.progress_s < STALLED_S:
+            elif now_s - outgoing.progress_s < STALLED_S or self._is_carrying(to, outgoing, now_s):
                 return
             if outgoing.snapshot.slot == slot or not self._is_unwanted(outgoing):
                 self._send_offer(to, outgoing)
@@ -211,6 +215,14 @@ class SnapshotTransfers:
         if not self._is_ready(outgoing):
             self._spawn(self._build_tree_and_offer(to, outgoing, os.fdopen(os.dup(fd), "rb")))
         self._send_offer(to, outgoing)
+
+    def _is_carrying(self, to: NodeId, outgoing: OutgoingSnapshot, now_s: float) -> bool:
+        """Return whether a slow line seems to be carrying the next piece to the peer `to`."""
+        return (
+            outgoing.sent > outgoing.acknowledged
+            and now_s - outgoing.progress_s < SLOW_PIECE_S
+            and self._links.peer_is_receiving(to)
+        )
 
     def fraction_sent(self, within_s: float) -> float | None:
         """Return how far the slowest outgoing transfer is, from 0 to 1; None if there is none.
@@ -276,6 +288,7 @@ class SnapshotTransfers:
         Frames on the old connection may have been lost.
         """
         if (outgoing := self._outgoing.get(peer)) is not None:
+            outgoing.sent = outgoing.acknowledged
             self._send_offer(peer, outgoing)
 
     def _is_ready(self, outgoing: OutgoingSnapshot) -> bool:
@@ -312,11 +325,11 @@ class SnapshotTransfers:
             or not self._is_ready(outgoing)
         ):
             return
-        if outgoing.offer_pending:
-            outgoing.offer_pending, outgoing.sent = (
-                False,
-                min(progress.received_bytes, outgoing.snapshot.size),
-            )
+        # If a piece has overtaken the answer to an offer, the later ones are still on their way.
+        confirms_piece = outgoing.acknowledged < progress.received_bytes <= outgoing.sent
+        if outgoing.offer_pending and not confirms_piece:
+            outgoing.sent = min(progress.received_bytes, outgoing.snapshot.size)
+        outgoing.offer_pending = False
         outgoing.acknowledged = max(0, min(progress.received_bytes, outgoing.sent))
         outgoing.progress_s = asyncio.get_running_loop().time()
         # The receiver has given it to its node.
@@ -365,13 +378,35 @@ class SnapshotTransfers:
         """Return whether a snapshot that this node needs is arriving from a member other than
         `src`.
         """
-        now_s = asyncio.get_running_loop().time()
         return any(
             peer != src
-            and (other.verifying or now_s - other.progress_s < 2 * STALLED_S)
+            and not self._is_stalled(peer, other)
             and self._expected_digest(peer, other.offer.message) is not None
             for peer, other in self._incoming.items()
         )
+
+    def _is_stalled(self, src: NodeId, download: IncomingSnapshot) -> bool:
+        waited_s = asyncio.get_running_loop().time() - download.progress_s
+        if download.verifying or waited_s < 2 * STALLED_S:
+            return False
+        return waited_s >= SLOW_PIECE_S or not self._links.peer_is_sending(src)
+
+    def _other_downloads(self, src: NodeId, digest: bytes) -> dict[NodeId, IncomingSnapshot]:
+        """Return the useful downloads from other members than `src`: those that make progress, and
+        those that a source of the snapshot with `digest` could continue.
+        """
+        return {
+            peer: each
+            for peer, each in self._incoming.items()
+            if peer != src and each.offer.snapshot.slot > self._last_covered_slot()
+            if not self._is_stalled(peer, each) or (each.digest == digest and not each.is_trial)
+        }
+
+    def _passes_trial(self, src: NodeId, trial: IncomingSnapshot) -> bool:
+        trial.is_trial = False
+        others = self._other_downloads(src, trial.digest).values()
+        leading_bytes = max((each.received_bytes for each in others), default=0)
+        return self._trials.judge(src, trial.began_s, leading_bytes, trial.progress_s)
 
     def _on_offer(self, src: NodeId, offer: Offer) -> None:
         snapshot = offer.snapshot
@@ -406,16 +441,17 @@ class SnapshotTransfers:
         if not self._links.byzantine and self._receives_from_another(src):
             return  # it will offer it again
         now_s = asyncio.get_running_loop().time()
+        others = self._other_downloads(src, digest) if digest else {}
         if digest:
             self._links.throttle.frames.charge(src, SYNC_FRAMES)
-            downloads = {
-                peer: each for peer, each in self._incoming.items() if each.digest == digest
-            }
-            for peer, download in downloads.items():
-                if not download.verifying and now_s - download.progress_s >= 2 * STALLED_S:
-                    self._resume_from(src, offer, peer, download)
-                    return
-            if len(downloads) > self._links.throttle.max_faulty():
+            self._trials.on_offer(self._last_covered_slot(), now_s)
+        if others:
+            peer = max(others, key=lambda id: others[id].received_bytes)
+            if self._is_stalled(peer, others[peer]):
+                self._resume_from(src, offer, peer, others[peer])
+                return
+            senders = [id for id, each in others.items() if not self._is_stalled(id, each)]
+            if not self._trials.admits(src, senders, self._links.throttle.max_faulty(), now_s):
                 return
         if not self._has_room(snapshot, src):
             return
@@ -433,8 +469,10 @@ class SnapshotTransfers:
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             return
+        self._incoming[src].is_trial = bool(others)
         mark("transfer.begun")
-        log.info("receiving snapshot", node=src, slot=snapshot.slot, bytes=snapshot.size)
+        event = "trying another source of a snapshot" if others else "receiving snapshot"
+        log.info(event, node=src, slot=snapshot.slot, bytes=snapshot.size)
         self._send_progress(src, snapshot, 0)
 
     def _resume_from(
@@ -505,6 +543,10 @@ class SnapshotTransfers:
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             self._abort_incoming(src, incoming)
+            return
+        ends_trial = TRIAL_BYTES <= incoming.received_bytes < chunk.snapshot.size
+        if incoming.is_trial and ends_trial and not self._passes_trial(src, incoming):
+            self._decline(src, incoming.offer)
             return
         self._send_progress(src, chunk.snapshot, incoming.received_bytes)
         if incoming.received_bytes == chunk.snapshot.size:

@@ -16,6 +16,7 @@ Read `messages.py`, `keys.py`, `state.py`, `proofs.py` and `pbft.py`, then the s
 `membership.py`, `configuration_proofs.py`; then `authenticators.py` and `view_change_macs.py`,
 which make all of this work without signatures.  `section.py` lists the methods by which sections
 call each other.  `byzantine_nodes.py` has the Byzantine replicas for simulations.
+`catch_up.py` and `transfer_times.py` supply replicas that lag, and allow for slow lines.
 `batching.py` shares the batches among the clients.
 `slow_primary.py` lets owners replace a primary that stays just below the timeout.
 `verifier.py`, `evidence.py` and `audits.py` name faulty replicas, and repair false states.
@@ -33,9 +34,8 @@ Clients that check f + 1 equal replies are in `comitia.bft`.
 **Differs**: a replica acts as the client for the commands proposed on its own node, and signs them.
 Checkpoints compare a digest of all batches, which determine the state machine's state.  A replica
 that lags receives batches with the COMMITs that prove them, or a whole snapshot of which each piece
-is proved, instead of only the changed pages.  VIEW-CHANGE carries the batches, unless they are too
-large.  A primary uses the lower half of its window; if a large batch does not fit there, it
-proposes null requests up to the next checkpoint.
+is proved, instead of only the changed pages.  A primary uses the lower half of its window; if a
+large batch does not fit there, it proposes null requests up to the next checkpoint.
 """
 
 from __future__ import annotations

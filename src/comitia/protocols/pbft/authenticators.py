@@ -28,13 +28,18 @@ clients' commands.
 from __future__ import annotations
 
 from comitia._deprecated.members import old_members
-from comitia.kernel import Map, NodeId, Out, replace
+from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import (
+    ALL_SUPPLY,
+    DIGEST_BYTES,
+    LONG_BYTES,
     Batch,
     CatchUp,
     Checkpoint,
     Commit,
     Committed,
+    CommittedDigests,
+    Digest,
     Prepare,
     PrePrepare,
     Stable,
@@ -67,8 +72,8 @@ class Authenticators(Section):
         that come with a commit certificate.
         """
         last_executed = self.executed.sequence
-        trusted_groups = [members for members, _ in self.trusted_configurations]
-        may_report = any(src in members for members in trusted_groups)
+        may_report = self.may_report(src)
+        unconfirmed, room = {}, 2 * self.limits.batch_bytes
         for committed in message.committed:
             sequence = committed.commits[0].sequence if committed.commits else 0
             if sequence <= last_executed:
@@ -79,15 +84,61 @@ class Authenticators(Section):
                 continue
             if not may_report or sequence > last_executed + MAX_REPORTS_AHEAD:
                 continue
-            if not is_next and src in self.commit_reports.get(sequence, ()):
+            room -= batch_bytes(committed.batch)
+            is_kept = src == self.supplier and room >= 0
+            if not is_next and not is_kept and src in self.commit_reports.get(sequence, ()):
                 continue  # a correct replica never changes its report
             batch_digest = digest(committed.batch)
-            reports = self.commit_reports.get(sequence, Map()).set(src, batch_digest)
-            self.commit_reports = self.commit_reports.set(sequence, reports)
-            matching = {id for id, reported in reports.items() if reported == batch_digest}
-            if is_next and any(is_weak_certificate(matching, group) for group in trusted_groups):
-                own_commit = Commit(self.view, sequence, batch_digest, self.id)
-                self.execute_batch(Committed(committed.batch, (own_commit,)), out)
+            self.record_commit_report(src, sequence, batch_digest)
+            if is_next:
+                self.execute_if_reported(batch_digest, committed.batch, out)
+            if is_kept and sequence > self.executed.sequence:
+                unconfirmed[sequence] = batch_digest, committed.batch
+        if unconfirmed:
+            self.unconfirmed = Map(unconfirmed)
+        self.execute_confirmed(out)
+
+    @received(CommittedDigests)
+    def on_committed_digests(self, src: NodeId, message: CommittedDigests, out: Out) -> None:
+        """Count the reports of `src`, which may confirm the batches of the supplier."""
+        if not self.by_macs or self.awaits_repair or not self.may_report(src):
+            return
+        executed, first = self.executed.sequence, message.first
+        end = min(first + len(message.digests) // DIGEST_BYTES, executed + MAX_REPORTS_AHEAD + 1)
+        for sequence in range(max(first, executed + 1), end):
+            if src not in self.commit_reports.get(sequence, ()):
+                start = (sequence - first) * DIGEST_BYTES
+                reported = message.digests[start : start + DIGEST_BYTES]
+                self.record_commit_report(src, sequence, reported)
+        self.execute_confirmed(out)
+        if self.executed.sequence > executed:
+            self.ask_for_more(src, out)
+
+    def may_report(self, src: NodeId) -> bool:
+        return any(src in members for members, _ in self.trusted_configurations)
+
+    def record_commit_report(self, src: NodeId, sequence: int, reported: Digest) -> None:
+        reports = self.commit_reports.get(sequence, Map()).set(src, reported)
+        self.commit_reports = self.commit_reports.set(sequence, reports)
+
+    def execute_if_reported(self, batch_digest: Digest, batch: Batch, out: Out) -> bool:
+        """Execute `batch` and return True, if f + 1 replicas have reported it as the next one."""
+        sequence = self.executed.sequence + 1
+        reports = self.commit_reports.get(sequence, Map())
+        matching = {id for id, reported in reports.items() if reported == batch_digest}
+        trusted_groups = [members for members, _ in self.trusted_configurations]
+        if not any(is_weak_certificate(matching, group) for group in trusted_groups):
+            return False
+        own_commit = Commit(self.view, sequence, batch_digest, self.id)
+        self.execute_batch(Committed(batch, (own_commit,)), out)
+        return True
+
+    def execute_confirmed(self, out: Out) -> None:
+        """Execute the supplier's batches as far as others confirm them."""
+        while (entry := self.unconfirmed.get(self.executed.sequence + 1)) is not None:
+            if not self.execute_if_reported(*entry, out):
+                break
+        self.unconfirmed = above(self.unconfirmed, self.executed.sequence)
         self.commit_reports = above(self.commit_reports, self.executed.sequence)
         self.execute_committed(out)
 
@@ -102,10 +153,11 @@ class Authenticators(Section):
             pre_prepare = proposal.pre_prepare
             if not message.executed < sequence <= self.executed.sequence:
                 continue
-            if self.is_primary:
-                self.send_within_budget(to, proposal, out)
-            else:
+            is_asked_for = message.supplier == ALL_SUPPLY and sequence == message.executed + 1
+            if not self.is_primary:
                 out.send(to, Prepare(pre_prepare.view, sequence, pre_prepare.digest, self.id))
+            elif is_asked_for or batch_bytes(proposal.batch) <= LONG_BYTES:
+                self.send_within_budget(to, proposal, out)
             proof = self.prepared.get(sequence)
             if proof is not None and proof.pre_prepare.view == self.view:
                 vote = self.make_commit(pre_prepare)

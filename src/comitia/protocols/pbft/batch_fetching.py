@@ -1,19 +1,17 @@
 """View changes with digests instead of batches: section 4.4.
 
-A correct VIEW-CHANGE may have a whole window of the largest batches: in each of its views, a faulty
-primary can let others prepare, and a later view may have to keep them all.  So a VIEW-CHANGE that
-exceeds its share of the NEW-VIEW (`limits.py`) is *abridged*: it has the proofs, but no batches.
+A VIEW-CHANGE is *abridged*: it has the proofs of the prepared batches, but not the batches.
 
 A replica fetches the batches that the new view keeps, and enters the view only when it has them
 all.  It then stores and promises just what it would after a NEW-VIEW with batches.
 
-**Differs** from the paper, where a VIEW-CHANGE never has batches.  Here it has them if they fit,
-which saves a round trip, and which version 1.0.0 needs.
+**Differs** from the paper, where a VIEW-CHANGE never has batches.  Version 1.0.0 needs them.  So
+while a member may run that version, a VIEW-CHANGE has them if they fit its share (`limits.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import (
@@ -32,9 +30,21 @@ from comitia.protocols.pbft.section import Section
 
 
 class BatchFetching(Section):
-    """Leaves the batches out of a large VIEW-CHANGE, and fetches those that others left out."""
+    """Leaves the batches out of a VIEW-CHANGE, and fetches those that others left out."""
+
+    excludes_first_release: Callable[[], bool] = staticmethod(bool)
+    """The host's function that says whether it refuses peers of version 1.0.0.  If so, neither a
+    silent member nor a liar can make this replica send whole batches.
+    """
+
+    @property
+    def all_take_digests(self) -> bool:
+        return self.excludes_first_release() or all(map(self.takes_digests.get, self.others))
 
     def send_fitting(self, to: tuple[NodeId, ...], message: AnyViewChange, out: Out) -> None:
+        if self.all_take_digests:
+            out.broadcast(to, self.abridged(message))
+            return
         size = encoded_bytes(message)
         if size <= self.limits.view_change_bytes:
             out.broadcast(to, message)
@@ -61,6 +71,10 @@ class BatchFetching(Section):
         for entry in (self.prepared.get(sequence), self.accepted.get(sequence)):
             if entry is not None and entry.pre_prepare.digest == wanted:
                 return entry.batch
+        if self.archive.first <= sequence <= self.archive.last:
+            executed = self.archive[sequence]
+            if executed.commits[0].digest == wanted:
+                return executed.batch
         return self.fetched_batches.get(wanted)
 
     def missing_batches(self, start: int, batches: Sequence[BatchOrDigest]) -> dict[Digest, int]:
@@ -72,12 +86,18 @@ class BatchFetching(Section):
         }
 
     def fetch(self, missing: Mapping[Digest, int], holders: Sequence[NodeId], out: Out) -> None:
-        holders = [id for id in holders if self.takes_digests.get(id)]
+        holders = [id for id in dict.fromkeys(holders) if self.takes_digests.get(id)]
+        holders = [id for id in holders if self.is_alive(id)] or holders
         for wanted, sequence in missing.items():
-            attempts, last_tick = self.wanted_batches.get(wanted, (0, -1))
-            if holders and last_tick < self.ticks:
-                self.wanted_batches = self.wanted_batches.set(wanted, (attempts + 1, self.ticks))
-                out.send(holders[attempts % len(holders)], FetchBatch(sequence, wanted))
+            attempts, tick, asked = self.wanted_batches.get(wanted, (0, 0, self.id))
+            if holders and not (attempts and self.may_still_arrive(asked, self.ticks - tick)):
+                asked = holders[attempts % len(holders)]
+                attempt = attempts + 1, self.ticks, asked
+                self.wanted_batches = self.wanted_batches.set(wanted, attempt)
+                out.send(asked, FetchBatch(sequence, wanted))
+
+    def is_fetching(self) -> bool:
+        return any(self.is_arriving(asked) for _, _, asked in self.wanted_batches.values())
 
     @received(FetchBatch)
     def on_fetch_batch(self, src: NodeId, message: FetchBatch, out: Out) -> None:
@@ -97,10 +117,12 @@ class BatchFetching(Section):
         self.resume_view_change(out)
 
     def forget_fetches(self) -> None:
-        self.wanted_batches = Map()
-        if self.fetched_batches:
+        if self.fetched_batches or self.wanted_batches:
             # If fetching takes longer than a view change may, the next one goes on with it.
             named = set().union(*map(omitted_digests, self.view_changes.values()))
+            self.wanted_batches = Map(
+                {key: attempt for key, attempt in self.wanted_batches.items() if key in named}
+            )
             self.fetched_batches = Map(
                 {key: batch for key, batch in self.fetched_batches.items() if key in named}
             )

@@ -222,6 +222,9 @@ class AttackOutput(Out):
     def now(self) -> int:
         return self.out.now
 
+    def is_arriving(self, src: NodeId) -> bool:
+        return self.out.is_arriving(src)
+
     def send(self, to: NodeId, message: Message) -> None:
         liar = self.liar
         if to == liar.id:

@@ -73,6 +73,7 @@ class Rejoining(Section):
             and (message.forgotten or message.view > self.view)
             and message.executed >= self.low
             and self.ticks - self.entered_tick >= MIN_VIEW_TICKS
+            and not self.awaits_transfer()  # or a liar could keep a large request from ending
         ):
             self.start_view_change(self.view + 1, out)
 

@@ -63,6 +63,8 @@ class ReadOnly(Request):
 
 PROOF_BYTES = 1000
 """The approximate size of a quorum's signatures."""
+LONG_BYTES = 4 << 10
+"""Replicas repeat a longer request or batch only to a peer that lacks it."""
 Batch = tuple[ClientRequest, ...]
 """The requests ordered at one sequence number; empty for the null request of section 4.4."""
 BatchOrDigest = Batch | Digest
@@ -429,6 +431,9 @@ def prepared_bytes(view_changes: Iterable[AnyViewChange]) -> int:
 
 # Repeating lost messages (TOCS 2002, section 5.2).
 
+ALL_SUPPLY = 0
+"""As `Status.supplier`: every replica may send batches.  Versions up to 1.1.0 name no other."""
+
 
 class Status(Message):
     """STATUS: the sender's progress, from which other replicas see what it lacks.
@@ -461,12 +466,23 @@ class Status(Message):
     """Whether the sender still needs signatures for its configuration (`Succession`)."""
     takes_digests: bool = False
     """Whether the sender takes abridged VIEW-CHANGEs and `FetchBatch`; version 1.0.0 does not."""
+    supplier: NodeId = ALL_SUPPLY
+    """The replica that may send it long batches (`catch_up.py`); the sender itself for none."""
+    long_requests: tuple[Key, ...] = ()
+    """Long requests that the sender has, so that nobody sends them again."""
 
 
 class CatchUp(Message):
     """Committed batches for a lagging replica, in order, each with its commit certificate."""
 
     committed: tuple[Committed, ...]
+
+
+class CommittedDigests(Message):
+    """With MACs, in place of a `CatchUp`: the digests of the batches from `first` on, joined."""
+
+    first: int
+    digests: bytes
 
 
 Signed = (
@@ -508,4 +524,5 @@ MESSAGES = (
     Exhibit,
     FetchBatch,
     FetchedBatch,
+    CommittedDigests,
 )

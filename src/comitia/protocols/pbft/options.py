@@ -32,8 +32,8 @@ class Options(Record, kw_only=True):
     view_change_timeout_ms: int = 300
     """A request that waits longer than this makes the replicas replace the primary.
 
-    The time doubles with every unsuccessful view change (section 4.5.2), and is longer for large
-    requests.
+    The time is longer for large requests, and all of it doubles with every unsuccessful view change
+    (section 4.5.2).
     """
     most_doublings: int = 4
     """The number of times that the timeout may double.
@@ -45,7 +45,7 @@ class Options(Record, kw_only=True):
     checkpoint_every: int = 32
     """The number of sequence numbers from one checkpoint to the next (K in section 4.3).
 
-    A view change carries all batches that are not stable yet.
+    A view change repeats the votes for all batches that are not stable yet.
     """
     window: int = 256
     """How many sequence numbers after the last stable checkpoint a replica accepts (L = H - h).
@@ -73,6 +73,10 @@ class Options(Record, kw_only=True):
     """An idle backup tests a primary that is silent for this long with a no-op; 0 for never."""
     state_format: str = ""
     """The name of the format of snapshots and replies; only equal formats are compared."""
+    bandwidth_mbit: int = 8
+    """The Mbit/s at which a running primary must send the copies of large requests, to all backups
+    together.  A slower one is replaced, and the next one gets twice the time.
+    """
 
     def __post_init__(self) -> None:
         cap(self, max_message_bytes=LARGEST_OPERATION)
@@ -88,6 +92,8 @@ class Options(Record, kw_only=True):
             raise ValueError("window must be at least four times checkpoint_every")
         if min(self.parallel, self.max_message_bytes) < 1 or self.most_doublings < 0:
             raise ValueError("parallel and max_message_bytes must be positive")
+        if self.bandwidth_mbit < 1:
+            raise ValueError("bandwidth_mbit must be positive")
         if min(self.audit_ms, self.primary_timeout_ms) < 0:
             raise ValueError("audit_ms and primary_timeout_ms must not be negative")
 
@@ -134,6 +140,7 @@ UNIFORMITY: dict[str, rules.Uniformity] = {
     "audit_ms": rules.Free("The shortest interval applies; a replica with 0 is not compared."),
     "primary_timeout_ms": rules.Free("It only decides when this replica submits a no-op."),
     "state_format": rules.Free("Replicas compare states and replies only within one format."),
+    "bandwidth_mbit": rules.Free("It only decides how long this replica waits for large messages."),
     "keys": rules.Free(
         "Each replica has its own private key; a wrong public key makes its owner seem faulty."
     ),

@@ -12,6 +12,7 @@ from comitia.protocols.pbft.authenticators import Authenticators
 from comitia.protocols.pbft.batch_fetching import BatchFetching
 from comitia.protocols.pbft.batching import Batching
 from comitia.protocols.pbft.budgets import Budgets
+from comitia.protocols.pbft.catch_up import BatchSupply
 from comitia.protocols.pbft.checkpoints import Checkpoints
 from comitia.protocols.pbft.configuration_proofs import Successions
 from comitia.protocols.pbft.evidence import Accusations
@@ -22,6 +23,7 @@ from comitia.protocols.pbft.messages import (
     UNSIGNED,
     CatchUp,
     ClientRequest,
+    CommittedDigests,
     Dispute,
     FetchState,
     Lineage,
@@ -40,6 +42,7 @@ from comitia.protocols.pbft.retransmission import CatchingUp
 from comitia.protocols.pbft.slow_primary import SlowPrimary
 from comitia.protocols.pbft.state_transfer import StateTransfer, trimmed_proof
 from comitia.protocols.pbft.tentative import TentativeExecution
+from comitia.protocols.pbft.transfer_times import TransferTimes
 from comitia.protocols.pbft.view_change import ViewChanges
 from comitia.protocols.pbft.view_change_macs import AcknowledgedViewChanges
 from comitia.protocols.pbft.view_change_selection import ViewChangeSelection
@@ -66,6 +69,8 @@ class PbftReplica(
     SlowPrimary,
     StateTransfer,
     CatchingUp,
+    BatchSupply,
+    TransferTimes,
     Rejoining,
     Membership,
     Approvals,
@@ -78,7 +83,7 @@ class PbftReplica(
     """One PBFT replica, which authenticates messages with signatures or with MACs."""
 
     keeps = rejoins = True
-    for_all = (Status, CatchUp, Succession, Lineage)
+    for_all = (Status, CatchUp, CommittedDigests, Succession, Lineage)
     """Messages that non-members need as well."""
 
     def on_start(self, out: Out) -> None:

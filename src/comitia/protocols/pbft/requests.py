@@ -114,7 +114,8 @@ class Requests(Section):
         unsent, self.unsent = self.unsent, ()
         if not self.is_primary:
             for request in unsent:
-                out.broadcast(self.others, request)
+                key, reports = (request.client, request.timestamp), self.long_request_reports
+                out.broadcast([id for id in self.others if key not in reports.get(id, ())], request)
 
     # All replicas.
 
@@ -234,12 +235,12 @@ class Requests(Section):
     # Section 4.5.2: the timer.
 
     def view_change_timeout(self, weight: int = 0) -> tuple[int, int]:
-        """Return the timeout range for a waiting request or a view change.  The timeout doubles
-        with each consecutive view change, and is reset when a batch is executed.  It also grows
-        with `weight`, the number of bytes in flight.
+        """Return the timeout range for a waiting request or a view change.  The timeout grows with
+        `weight`, the number of bytes in flight.  All of it doubles with each consecutive view
+        change, until a batch is executed.  `transfer_times.py` extends it on slow lines.
         """
         doublings = min(self.consecutive_view_changes, self.options.most_doublings)
-        timeout_ms = (self.options.view_change_timeout_ms << doublings) + weight // BYTES_A_MS
+        timeout_ms = (self.options.view_change_timeout_ms + weight // BYTES_A_MS) << doublings
         return timeout_ms, timeout_ms
 
     def silent_ticks(self, member: NodeId) -> int:
@@ -276,8 +277,12 @@ class Requests(Section):
         if self.timed_request is not None and self.timed_request in self.waiting:
             return
         previous, self.timed_request = self.timed_request, None
+        if self.extension_ticks or self.line_doublings:
+            self.end_extension(has_failed=False)
         if self.waiting:
             self.timed_request = min(self.waiting.items(), key=lambda item: _arrival(item[1]))[0]
+            if self.line_doublings:
+                self.timed_bytes = size_of(self.waiting[self.timed_request][1])
             waiting_bytes = sum(size_of(request) for _, request in self.waiting.values())
             # At most the time for one batch, or Byzantine clients could make all replicas wait for
             # long.

@@ -1,10 +1,7 @@
 """Retransmission: replicas repeat lost messages (TOCS 2002, section 5.2).
 
 Replicas report their progress to each other even when idle, so that one that missed the last
-request learns of it.  A replica that lags receives the missing batches with their proofs, and so
-need not trust the sender.
-
-When it has executed them it asks for more at once, and so catches up as fast as it can.
+request learns of it.  `catch_up.py` then sends it the missing batches.
 
 Large messages get time to arrive before they are repeated: copies would only delay them, and those
 queued behind them, until the replicas believed the primary dead.
@@ -13,28 +10,25 @@ queued behind them, until the replicas believed the primary dead.
 from __future__ import annotations
 
 from collections import Counter
-from itertools import pairwise
 from math import ceil
 
 from comitia._deprecated.members import old_members
-from comitia.kernel import NodeId, Out, fired, received, replace
+from comitia.kernel import Map, NodeId, Out, fired, received
 from comitia.protocols.pbft.keys import fingerprint
 from comitia.protocols.pbft.messages import (
-    CatchUp,
-    Committed,
-    State,
+    LONG_BYTES,
+    ClientRequest,
+    Key,
     Status,
     batch_bytes,
     prepared_bytes,
     size_of,
 )
-from comitia.protocols.pbft.padding import all_unpadded
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import MAX_RESEND_TICKS
 
-SOURCE_TICKS = 30
-"""How many ticks a replica asks the same member for a snapshot before it tries another."""
-
+MAX_REPORTED_REQUESTS = 256
+"""The most long requests that a STATUS names."""
 MAX_RESENT_REQUESTS = 16
 """The most requests resent at once, the oldest first: many may wait in a view change."""
 MAX_RESENT_VOTES = 16
@@ -47,12 +41,6 @@ KEYS_PER_TICK = 128
 """A replica with more client keys than this reports them less often."""
 MAX_BACKOFF_DOUBLINGS = 6
 """Limits the growth of the pause between two copies of a VIEW-CHANGE."""
-
-
-def certificate_bytes(committed: Committed) -> int:
-    """Return the size of a batch with its proof, in bytes."""
-    signatures = sum(len(vote.signature) + len(vote.digest) for vote in committed.commits)
-    return signatures + sum(map(size_of, committed.batch))
 
 
 @old_members("is_time", "remind", "repeat", "tell_again", "tell_where_we_are")
@@ -69,7 +57,10 @@ class CatchingUp(Section):
         self.executed_at_last_tick = last_executed
         self.ticks += 1
         self.refill_budgets()
+        self.note_arrivals(out)
         self.check_lag(stuck)
+        self.review_supplier(stuck)
+        self.release_retained()
         self.renew_shares()
         # Include non-members, but never answer them at once: two replicas that regard each other as
         # non-members would exchange STATUS for ever.
@@ -112,7 +103,25 @@ class CatchingUp(Section):
             self.wanted_view,
             not self.is_proved,
             takes_digests=True,
+            supplier=self.supplier,
+            long_requests=self.long_request_report(),
         )
+
+    def long_request_report(self) -> tuple[Key, ...]:
+        """Return the long requests that wait here.  The primary leaves out those that queue behind
+        another of their client: only forwarding exempts them from its share (`batching.py`).
+        """
+        keys = [key for key, (_, each) in self.waiting.items() if size_of(each) > LONG_BYTES]
+        if not keys:
+            return ()
+        oldest = {each.client: each for each in reversed(self.in_order())}
+        held = {
+            (each.client, each.timestamp)
+            for each in self.queue
+            if each.client < 0 and each != oldest.get(each.client)
+        }
+        held.difference_update(self.forwarded_requests.values())
+        return tuple(sorted(set(keys) - held)[:MAX_REPORTED_REQUESTS])
 
     def client_key_report(self) -> bytes | None:
         """Return the fingerprints of this replica's client keys, if a STATUS needs them now."""
@@ -123,17 +132,15 @@ class CatchingUp(Section):
             return None
         return b"".join(fingerprint(id, key) for id, key in clients)
 
-    @property
-    def source(self) -> NodeId:
-        """The member to ask for a snapshot; it changes every SOURCE_TICKS ticks."""
-        others = self.others or self.members
-        return others[self.ticks // SOURCE_TICKS % len(others)]
-
     def beats(self, weight: int) -> int:
         """Return how many ticks of the status timer a message of `weight` bytes may take to
         arrive.
         """
         return min(1 + weight // self.tick_bytes, MAX_RESEND_TICKS)
+
+    def broadcast_ticks(self, size: int) -> int:
+        """Return how many ticks a message of `size` bytes may take to reach all other members."""
+        return min(1 + self.transfer_ticks(size * len(self.others)), MAX_RESEND_TICKS)
 
     def is_resend_tick(self, weight: int) -> bool:
         """Should a message of `weight` bytes be retransmitted now?  The larger the message, the
@@ -154,9 +161,9 @@ class CatchingUp(Section):
         Called on each tick of the status timer.
         """
         self.ticks_since_view_change += 1
-        size = 0 if self.own_view_change is None else prepared_bytes([self.own_view_change])
+        size = 0 if self.own_view_change is None else self.view_change_sizes.get(self.id, 0)
         backoff_ticks = 2 ** min(self.view_change_sends, MAX_BACKOFF_DOUBLINGS) // 2
-        if self.ticks_since_view_change >= max(backoff_ticks, self.beats(size)):
+        if self.ticks_since_view_change >= max(backoff_ticks, self.broadcast_ticks(size)):
             self.ticks_since_view_change = 0
             self.send_view_change(self.others, out)
 
@@ -172,7 +179,9 @@ class CatchingUp(Section):
                     (self.waiting[key][0] for key in keys if key in self.waiting), default=0
                 )
                 if self.is_overdue(arrival, batch_bytes(proposal.batch)):
-                    out.broadcast(self.others, proposal)
+                    votes = self.prepares.get(sequence, Map()).values()
+                    voters = {vote.replica for vote in votes if vote.view == self.view}
+                    out.broadcast([id for id in self.others if id not in voters], proposal)
             if index // MAX_RESENT_VOTES != self.ticks % groups:
                 continue
             if not self.is_primary:
@@ -210,12 +219,24 @@ class CatchingUp(Section):
                 is_due = is_due or marks[beats] < arrival <= marks[beats - 1]
             if not is_due:
                 continue
+            to: tuple[NodeId, ...] = (self.primary_of(self.view),) if forwards else ()
             if request.client == self.id:
-                out.broadcast(self.others, request)
-            elif forwards:
-                out.send(self.primary_of(self.view), request)
-            resent += forwards or request.client == self.id
+                to = () if self.is_primary and size > LONG_BYTES else self.others
+            to = tuple(id for id in to if self.may_lack(id, request))
+            out.broadcast(to, request)
+            resent += bool(to)
         self.arrivals_at_tick = (self.arrivals, *self.arrivals_at_tick[:-1])
+
+    def may_lack(self, peer: NodeId, request: ClientRequest) -> bool:
+        """Is `request` worth sending to `peer`?"""
+        if size_of(request) <= LONG_BYTES:
+            return True
+        if (request.client, request.timestamp) in self.long_request_reports.get(peer, ()):
+            return False
+        if self.is_behind and request.client != self.id:
+            return False  # the others have probably executed it
+        # Version 1.1.0 names none, but its STATUS waits behind the PRE-PREPARE with the request.
+        return self.silent_ticks(peer) <= 1 or not self.is_arriving(peer)
 
     @received(Status)
     def on_status(self, src: NodeId, message: Status, out: Out) -> None:
@@ -229,6 +250,9 @@ class CatchingUp(Section):
         self.hear_wanted_view(src, message)
         if src in self.members:
             self.takes_digests = self.takes_digests.set(src, message.takes_digests)
+            long_requests = message.long_requests[:MAX_REPORTED_REQUESTS]
+            if long_requests != self.long_request_reports.get(src, ()):
+                self.long_request_reports = self.long_request_reports.set(src, long_requests)
         if message.audits and src in self.members:
             self.auditing_peers |= {src}
         elif src in self.auditing_peers:
@@ -251,56 +275,11 @@ class CatchingUp(Section):
                 out.send(src, self.checkpoint)
             behind = message.view < self.view or (message.view == self.view and not message.entered)
             new_view = self.new_view if behind else None
-            if new_view is not None and self.is_resend_tick(prepared_bytes(new_view.view_changes)):
+            if new_view is not None and self.is_new_view_due(prepared_bytes(new_view.view_changes)):
                 self.send_within_budget(src, new_view, out)
         if message.stuck and self.by_macs and self.entered and message.view == self.view:
             self.resend_executed_votes(src, message, out)
 
-    def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
-        """Send the lagging replica `src` the executed batches that it lacks, or a snapshot if they
-        were compacted.
-
-        `goes_on` is true if `src` has made progress since its last STATUS.  If it has not, a large
-        batch may still be in transit, and is resent only at longer intervals.
-        """
-        first = message.executed + 1
-        self.write_archive()
-        if self.archive.first <= first <= self.archive.last:
-            # A replica must catch up faster than the log grows, so only repetitions cost budget.
-            sent = self.sent_sequences.get(src, 0)
-            if first <= sent and not self.has_budget(src, CatchUp):
-                return
-            last, _ = self.archive.fitting(first, certificate_bytes, self.sending_bytes)
-            batches = self.archive.slice(first, last)
-            if last > first or goes_on or self.is_resend_tick(certificate_bytes(batches[0])):
-                repeated = batches[: max(sent + 1 - first, 0)]
-                self.spend(src, CatchUp, sum(batch_bytes(each.batch) for each in repeated))
-                self.sent_sequences = self.sent_sequences.set(src, max(sent, last))
-                plain = (replace(each, commits=all_unpadded(each.commits)) for each in batches)
-                out.send(src, CatchUp(tuple(plain)))
-        elif first < self.archive.first and message.source == self.id and self.proof:
-            out.send_snapshot(src, State(self.saved, self.proof, self.content))
-
-    @received(CatchUp)
-    def on_catch_up(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Catch up by executing the committed batches that another replica has sent.  A commit
-        certificate is valid whichever view this replica is in.
-        """
-        sequences = (each.commits[0].sequence for each in message.committed if each.commits)
-        # Each repetition of a sequence number would cost another verification.
-        if self.awaits_repair or any(earlier >= later for earlier, later in pairwise(sequences)):
-            return
-        executed_before = self.executed.sequence
-        if self.by_macs:
-            self.record_commit_reports(src, message, out)
-        else:
-            for committed in message.committed:
-                commits = committed.commits  # a Byzantine sender may include none
-                is_next = commits and commits[0].sequence == self.executed.sequence + 1
-                if is_next and self.is_committed(committed):
-                    self.execute_batch(committed, out)
-            self.execute_committed(out)
-        if self.executed.sequence > executed_before:
-            # Ask for more at once.  MACs prove nothing, so then f + 1 replicas must send a batch.
-            sources = self.others if self.by_macs else (src,)
-            out.broadcast(sources, self.status(stuck=True))
+    def is_new_view_due(self, size: int) -> bool:
+        """Has the last copy of a NEW-VIEW of `size` bytes had the time to arrive?"""
+        return (self.ticks - self.entered_tick + 1) % self.broadcast_ticks(size) == 0

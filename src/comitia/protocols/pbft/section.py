@@ -105,6 +105,48 @@ class Section(Proofs, ABC):
         the primary only if that request times out, so one broken link causes no view change.
         """
 
+    @abstractmethod
+    def in_order(self) -> tuple[ClientRequest, ...]:
+        """Return the waiting requests in the order of their arrival."""
+
+    @abstractmethod
+    def silent_ticks(self, member: NodeId) -> int:
+        """Return the ticks since the last STATUS of `member`."""
+
+    # transfer_times.py
+
+    @abstractmethod
+    def note_arrivals(self, out: Out) -> None:
+        """At a tick, record whose large messages are arriving."""
+
+    @abstractmethod
+    def is_arriving(self, peer: NodeId) -> bool:
+        """Is a large message of `peer` arriving?"""
+
+    @abstractmethod
+    def is_alive(self, peer: NodeId) -> bool:
+        """Has `peer` lately sent a STATUS, or a part of a large message?"""
+
+    @abstractmethod
+    def transfer_ticks(self, size: int) -> int:
+        """Return the whole ticks that `size` bytes take at `bandwidth_mbit`."""
+
+    @abstractmethod
+    def may_still_arrive(self, peer: NodeId, waited_ticks: int) -> bool:
+        """Is it too early to ask another replica for the batches that `peer` should send?"""
+
+    @abstractmethod
+    def extend_timer(self, out: Out) -> bool:
+        """Let the expired timer run for another tick and return True, if a transfer may need it."""
+
+    @abstractmethod
+    def end_extension(self, has_failed: bool) -> None:
+        """When the timer stops, adapt the next extension to what this one has needed."""
+
+    @abstractmethod
+    def awaits_transfer(self) -> bool:
+        """Would a view change now make a long transfer of requests begin again?"""
+
     # batching.py
 
     @abstractmethod
@@ -270,12 +312,46 @@ class Section(Proofs, ABC):
         that it has missed one.
         """
 
-    # retransmission.py
+    # catch_up.py
+
+    @abstractmethod
+    def possible_suppliers(self) -> list[NodeId]:
+        """Return the running peers that say they have executed more than this replica."""
+
+    @abstractmethod
+    def review_supplier(self, stuck: bool) -> None:
+        """At a tick, decide whom this replica asks for batches."""
+
+    @abstractmethod
+    def ask_for_more(self, src: NodeId, out: Out) -> None:
+        """Ask for the next batches, after a message of `src` has let this replica execute some."""
+
+    @abstractmethod
+    def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
+        """Send the lagging replica `src` the executed batches that it lacks, or a snapshot if they
+        were compacted.  `goes_on` is true if `src` has made progress since its last STATUS.
+        """
+
+    @abstractmethod
+    def retain_until(self, sequence: int) -> None:
+        """Keep the archive up to `sequence` in memory, if a replica is downloading an earlier
+        snapshot.  Otherwise it would need one snapshot after the other.
+        """
+
+    @abstractmethod
+    def release_retained(self) -> None:
+        """Discard those batches once no running replica needs them."""
 
     @property
     @abstractmethod
     def source(self) -> NodeId:
         """The member to ask for a snapshot."""
+
+    # retransmission.py
+
+    @abstractmethod
+    def status(self, stuck: bool) -> Status:
+        """Return a report of this replica's progress."""
 
     @abstractmethod
     def beats(self, weight: int) -> int:
@@ -344,6 +420,10 @@ class Section(Proofs, ABC):
         """Return for how many bytes the timer of a view change allows, whatever liars send."""
 
     @abstractmethod
+    def new_view_bytes(self) -> int:
+        """Return the size that a NEW-VIEW of correct VIEW-CHANGEs may have."""
+
+    @abstractmethod
     def may_select_for(self, src: NodeId) -> bool:
         """Should a message of `src` make this replica try to begin its view at once?"""
 
@@ -353,9 +433,18 @@ class Section(Proofs, ABC):
 
     # batch_fetching.py
 
+    @property
+    @abstractmethod
+    def all_take_digests(self) -> bool:
+        """Is it known that no member runs version 1.0.0?"""
+
+    @abstractmethod
+    def is_fetching(self) -> bool:
+        """Does a batch that this replica has asked for seem to be arriving?"""
+
     @abstractmethod
     def send_fitting(self, to: tuple[NodeId, ...], message: AnyViewChange, out: Out) -> None:
-        """Send this replica's VIEW-CHANGE `message`, abridged if it exceeds its share."""
+        """Send this replica's VIEW-CHANGE `message`, abridged for those that take it so."""
 
     @abstractmethod
     def held_batch(self, sequence: int, wanted: Digest) -> Batch | None:
@@ -369,11 +458,11 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def fetch(self, missing: Mapping[Digest, int], holders: Sequence[NodeId], out: Out) -> None:
-        """Ask for each `missing` batch, at most once a tick, in turn from each of `holders`."""
+        """Ask for each `missing` batch that is not on its way, in turn from each of `holders`."""
 
     @abstractmethod
     def forget_fetches(self) -> None:
-        """Stop fetching, and discard the fetched batches that no kept VIEW-CHANGE names."""
+        """Neither fetch nor keep the batches that no kept VIEW-CHANGE names."""
 
     # budgets.py
 

@@ -295,6 +295,13 @@ class State(Replica):
         self.read_no_ops: tuple[tuple[int, int], ...] = ()
         self.timed_request: Key | None = None  # the request that the view-change timer runs for
         self.consecutive_view_changes = 0  # view changes since something was executed
+        self.long_request_reports: Map[NodeId, tuple[Key, ...]] = Map()  # by their last STATUS
+
+        # Time for large messages.
+        self.arrival_ticks: Map[NodeId, int] = Map()  # when a part of one last came from each peer
+        self.extension_ticks = 0  # by which the running timer was extended
+        self.line_doublings = 0  # of the extension; they outlast the view changes
+        self.timed_bytes = 0  # with such doublings: the size of `timed_request`
 
         # Read-only requests (section 5.1), each with the last sequence number that it waits for.
         self.read_only_requests: tuple[tuple[int, ReadOnly], ...] = ()
@@ -335,7 +342,8 @@ class State(Replica):
 
         # View changes with digests.
         self.takes_digests: Map[NodeId, bool] = Map()  # as each member has last reported
-        self.wanted_batches: Map[Digest, tuple[int, int]] = Map()  # (attempts, tick of the last)
+        # (attempts, tick of the last, the member that was asked)
+        self.wanted_batches: Map[Digest, tuple[int, int, NodeId]] = Map()
         self.fetched_batches: Map[Digest, Batch] = Map()
         # a valid NEW-VIEW that waits for batches, with what follows from it
         self.pending_view: (
@@ -359,6 +367,8 @@ class State(Replica):
 
         # Reports of others that they cannot prove.
         self.commit_reports: Map[int, Map[NodeId, Digest]] = Map()  # batches reported as committed
+        # the supplier's batches that too few have reported so far, with their digests
+        self.unconfirmed: Map[int, tuple[Digest, Batch]] = Map()
         self.stable_reports: Map[NodeId, int] = Map()  # the last stable checkpoint of each
 
         # Catching up: since the last STATUS.
@@ -370,7 +380,14 @@ class State(Replica):
         # When each replica last reported its progress, and what it had executed by then.
         self.progress_reports: Map[NodeId, tuple[int, int]] = Map()
         self.entered_tick = 0  # the tick at which this view began
-        self.sent_sequences: Map[NodeId, int] = Map()  # the highest in a `CatchUp` to each replica
+        # By replica, for batches (True) and digests: the highest sent, and when to repeat them.
+        self.sent_sequences: Map[tuple[NodeId, bool], tuple[int, int]] = Map()
+        self.supplier = self.last_supplier = id  # see `catch_up.py`
+        self.supplier_tick = 0  # when its turn began
+        self.unsupplied_ticks = self.failed_suppliers = 0  # since the last progress
+        # The replicas that need a snapshot, each with the earliest one that it may be getting.
+        self.downloaders: Map[NodeId, int] = Map()
+        self.retained: Log[Committed] = Log()  # for them, what later snapshots cut off the archive
         self.spent_bytes: Map[tuple[NodeId, str], int] = Map()  # see `budgets.py`
         self.peers_ahead: frozenset[NodeId] = frozenset()  # by their last STATUS
         self.is_behind = False  # f + 1 members have been ahead since this replica was stuck
@@ -583,8 +600,13 @@ class State(Replica):
 
     @property
     def tick_bytes(self) -> int:
-        """The bytes that the timeouts expect a link to carry between two STATUS messages."""
+        """The bytes that a fast link carries in a tick: the unit of budgets and shares."""
         return BYTES_A_MS * self.options.status_ms
+
+    @property
+    def line_bytes(self) -> int:
+        """The bytes that a line of `bandwidth_mbit` carries in a tick."""
+        return self.options.bandwidth_mbit * self.options.status_ms * 1000 // 8
 
     def fits_frame(self, size: int) -> bool:
         """Can the network carry a message of `size` encoded bytes?"""

@@ -183,6 +183,7 @@ class StateTransfer(Section):
             self.proof = votes
             self.base = self.saved
             if self.archive.first <= self.saved.sequence:
+                self.retain_until(self.saved.sequence)
                 self.archive = self.archive.cut_before(self.saved.sequence + 1)
 
     @received(State)

@@ -27,7 +27,7 @@ class ViewChanges(Section):
     @fired("view-change")
     def on_view_change_timer(self, out: Out) -> None:
         """Start a view change: a request has waited too long, or a view has not begun in time."""
-        if not self.entered or self.timed_request is not None:
+        if (not self.entered or self.timed_request is not None) and not self.extend_timer(out):
             self.start_view_change(self.view + 1, out)
 
     def start_view_change(self, view: int, out: Out) -> None:
@@ -35,6 +35,7 @@ class ViewChanges(Section):
         replica accepts, prepares and commits nothing in the old view.
         """
         assert view > self.view, (view, self.view)
+        self.end_extension(has_failed=True)
         self.view, self.entered = view, False
         self.accepted = Table()
         self.new_view, self.new_view_timer_set, self.timed_request = None, False, None

@@ -57,22 +57,26 @@ class ViewChangeSelection(Section):
 
     def new_view_weight(self) -> int:
         own = sum(batch_bytes(proof.batch) for _, proof in self.prepared.items())
-        one_batch = self.limits.batch_bytes
-        sizes = [
-            max(own, one_batch) if omitted_digests(each) else prepared_bytes([each])
-            for each in self.view_changes.values()
-        ]
+        sizes = [prepared_bytes([each]) for each in self.view_changes.values()]
         # One batch more, since it may have prepared at a single correct replica.
-        credible = len(sizes) * self.credible_size(sizes, own) + one_batch
-        return min(sum(sizes), credible, self.largest_message)
+        credible = len(sizes) * self.credible_size(sizes, own) + self.limits.batch_bytes
+        # The primary stores the batches again, even if only their digests travel.
+        return min(max(own, min(sum(sizes), credible)), self.largest_message)
+
+    def new_view_bytes(self) -> int:
+        sizes = self.view_change_sizes
+        return len(sizes) * self.credible_size(sizes.values(), sizes.get(self.id, 0))
 
     def without_outliers(self, messages: Iterable[C]) -> list[C]:
         """Return those of `messages` that delay a NEW-VIEW by at most a tick more than a correct
         replica's does.  Version 1.0.0 refuses abridged ones, so f replicas cannot impose them.
         """
         sizes = self.view_change_sizes
-        limit = self.credible_size(sizes.values(), sizes.get(self.id, 0)) + self.tick_bytes
+        margin = self.line_bytes // len(self.members)
+        limit = self.credible_size(sizes.values(), sizes.get(self.id, 0)) + margin
         small = [each for each in messages if sizes[each.replica] <= limit]
+        if self.all_take_digests:
+            return small
         whole = [each for each in small if not omitted_digests(each)]
         return small if len(small) - len(whole) > self.faults else whole
 

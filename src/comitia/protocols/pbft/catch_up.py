@@ -1,0 +1,203 @@
+"""A replica that lags gets the batches that it has missed, about once (TOCS 2002, section 5.2).
+
+Its STATUS names one *supplier*, which sends the batches with their proofs.  With MACs there are no
+proofs, so the other replicas send the digests.  When the replica has executed the batches it asks
+for more at once.  A few short batches cost less than choosing a supplier, so all replicas send
+those.
+
+The peers that are ahead take turns as the supplier, which changes between two messages, or when
+none arrives in time.  So a liar wastes only its own turn.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from comitia.kernel import Log, NodeId, Out, received, replace
+from comitia.protocols.pbft.authenticators import MAX_REPORTS_AHEAD
+from comitia.protocols.pbft.messages import (
+    ALL_SUPPLY,
+    LONG_BYTES,
+    CatchUp,
+    Committed,
+    CommittedDigests,
+    State,
+    Status,
+    batch_bytes,
+    size_of,
+)
+from comitia.protocols.pbft.padding import all_unpadded
+from comitia.protocols.pbft.section import Section
+from comitia.protocols.pbft.state import MAX_RESEND_TICKS
+
+SOURCE_TICKS = 30
+"""How many ticks a replica asks the same member for batches or a snapshot before the next."""
+INSTALL_TICKS = 600
+"""A replica may be silent for so long while it installs a snapshot."""
+
+
+def certificate_bytes(committed: Committed) -> int:
+    """Return the size of a batch with its proof, in bytes."""
+    signatures = sum(len(vote.signature) + len(vote.digest) for vote in committed.commits)
+    return signatures + sum(map(size_of, committed.batch))
+
+
+class BatchSupply(Section):
+    """Asks for the executed batches that this replica lacks, and sends others theirs."""
+
+    # The replica that lags.
+
+    @property
+    def source(self) -> NodeId:
+        """The member to ask for a snapshot; it changes every SOURCE_TICKS ticks."""
+        others = self.others or self.members
+        return others[self.ticks // SOURCE_TICKS % len(others)]
+
+    def possible_suppliers(self) -> list[NodeId]:
+        return sorted(
+            id
+            for id, (_, executed) in self.progress_reports.items()
+            if executed > self.executed.sequence and self.is_alive(id)
+        )
+
+    def review_supplier(self, stuck: bool) -> None:
+        if self.awaits_repair or not self.possible_suppliers():
+            # A replica that is no member may get no STATUS.
+            is_alone = self.ticks > SOURCE_TICKS and not any(map(self.is_alive, self.others))
+            self.supplier = ALL_SUPPLY if is_alone and self.id not in self.members else self.id
+            self.unsupplied_ticks = self.failed_suppliers = 0
+        elif not stuck:
+            self.note_supply()
+        else:
+            self.unsupplied_ticks += 1
+            if not self.may_still_arrive(self.next_sender(), self.unsupplied_ticks):
+                self.failed_suppliers += 1
+                self.change_supplier()
+
+    def next_sender(self) -> NodeId:
+        """Return the peer from which the next batch should come, or else this replica."""
+        if self.supplier not in (self.id, ALL_SUPPLY):
+            return self.supplier
+        primary, executed = self.primary_of(self.view), self.executed.sequence
+        _, reported = self.progress_reports.get(primary, (0, 0))
+        has_gap = max(self.accepted, default=0) > executed and executed + 1 not in self.accepted
+        follows = self.entered and not has_gap and reported < self.low + self.window
+        return primary if follows else self.id
+
+    def change_supplier(self) -> None:
+        ahead = self.possible_suppliers() or [self.id]
+        self.supplier_tick, self.unsupplied_ticks = self.ticks, 0
+        if self.by_macs and self.failed_suppliers > len(ahead):
+            # Fewer than f + 1 may have executed the batch; then the primary must propose it again.
+            self.supplier, self.failed_suppliers = ALL_SUPPLY, 0
+        else:
+            later = [id for id in ahead if id > self.last_supplier]
+            self.supplier = self.last_supplier = (later or ahead)[0]
+
+    def note_supply(self) -> None:
+        """Record that this replica has made progress."""
+        self.unsupplied_ticks = self.failed_suppliers = 0
+        if self.supplier == ALL_SUPPLY and self.possible_suppliers():
+            self.change_supplier()
+
+    @received(CatchUp)
+    def on_catch_up(self, src: NodeId, message: CatchUp, out: Out) -> None:
+        """Catch up by executing the committed batches that another replica has sent.  A commit
+        certificate is valid whichever view this replica is in.
+        """
+        sequences = (each.commits[0].sequence for each in message.committed if each.commits)
+        # Each repetition of a sequence number would cost another verification.
+        if self.awaits_repair or any(earlier >= later for earlier, later in pairwise(sequences)):
+            return
+        executed_before = self.executed.sequence
+        if self.by_macs:
+            self.record_commit_reports(src, message, out)
+        else:
+            for committed in message.committed:
+                commits = committed.commits  # a Byzantine sender may include none
+                is_next = commits and commits[0].sequence == self.executed.sequence + 1
+                if is_next and self.is_committed(committed):
+                    self.execute_batch(committed, out)
+            self.execute_committed(out)
+        if self.executed.sequence > executed_before:
+            self.ask_for_more(src, out)
+
+    def ask_for_more(self, src: NodeId, out: Out) -> None:
+        self.note_supply()
+        if self.supplier == self.id or self.ticks - self.supplier_tick >= SOURCE_TICKS:
+            self.change_supplier()
+        # MACs prove nothing, so then f + 1 replicas must report a batch.
+        asked = {self.supplier, *(self.others if self.by_macs else (src,))}
+        out.broadcast(sorted(asked - {self.id, ALL_SUPPLY}), self.status(stuck=True))
+
+    # The others.
+
+    def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
+        first = message.executed + 1
+        self.write_archive()
+        is_retained = self.downloaders.get(src, first) < first <= self.retained.last
+        log = self.retained if is_retained else self.archive
+        if log.first <= first <= log.last:
+            self.send_batches(src, message, log, goes_on, out)
+        elif first < log.first:
+            if src not in self.downloaders:
+                self.downloaders = self.downloaders.set(src, self.archive.first - 1)
+            if message.source == self.id and self.proof:
+                out.send_snapshot(src, State(self.saved, self.proof, self.content))
+
+    def send_batches(
+        self, src: NodeId, message: Status, log: Log[Committed], goes_on: bool, out: Out
+    ) -> None:
+        """Send `src` its next batches of `log`, or their digests, unless they are on their way."""
+        first = message.executed + 1
+        last, size = log.fitting(first, certificate_bytes, min(LONG_BYTES, self.sending_bytes))
+        is_short = size <= LONG_BYTES and last == log.last
+        is_whole = is_short or message.supplier in (self.id, ALL_SUPPLY)
+        if not is_whole and not self.by_macs:
+            return
+        # A replica must catch up faster than the log grows, so only repetitions cost budget.
+        sent, due_tick = self.sent_sequences.get((src, is_whole), (0, 0))
+        is_repeated = first <= sent
+        if is_repeated and not self.has_budget(src, CatchUp):
+            return
+        if not is_short:
+            if is_repeated and self.ticks < due_tick:
+                return
+            last, size = log.fitting(first, certificate_bytes, self.sending_bytes)
+            last = min(last, message.executed + MAX_REPORTS_AHEAD)
+            if is_repeated:
+                if goes_on and self.transfer_ticks(size):
+                    return  # it has got the first of them from elsewhere
+                last = min(last, sent)  # the transport recognises only an equal message
+        batches = log.slice(first, last)
+        repeated = batches[: max(sent + 1 - first, 0)]
+        due_tick = self.ticks + min(2 * self.transfer_ticks(size), MAX_RESEND_TICKS)
+        self.sent_sequences = self.sent_sequences.set((src, is_whole), (max(sent, last), due_tick))
+        self.spend(src, CatchUp, sum(batch_bytes(each.batch) for each in repeated))
+        if is_whole:
+            plain = (replace(each, commits=all_unpadded(each.commits)) for each in batches)
+            out.send(src, CatchUp(tuple(plain)))
+        else:
+            digests = b"".join(each.commits[0].digest for each in batches)
+            out.send(src, CommittedDigests(first, digests))
+
+    # The batches after a snapshot that a replica is still downloading.
+
+    def retain_until(self, sequence: int) -> None:
+        if not self.downloaders:
+            return
+        first = self.archive.first
+        log = self.retained if self.retained.last + 1 == first else Log((), first)
+        log = log.append(self.archive.slice(first, sequence))
+        oldest = log.trailing(
+            log.last, len(log), lambda each: batch_bytes(each.batch), self.largest_message
+        )
+        self.retained = log.cut_before(oldest)
+
+    def release_retained(self) -> None:
+        for id in tuple(self.downloaders):
+            tick, executed = self.progress_reports[id]
+            if executed + 1 >= self.archive.first or self.ticks - tick > INSTALL_TICKS:
+                self.downloaders = self.downloaders.delete(id)
+        if self.retained and not self.downloaders:
+            self.retained = Log()

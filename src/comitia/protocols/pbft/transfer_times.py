@@ -1,0 +1,97 @@
+"""How long a replica waits for large messages.  Not in the paper.
+
+A primary sends each batch to all backups over its one line, which can take far longer than the
+timeout of section 4.5.2.  So while the primary shows signs of life, a replica *extends* its timer
+by the time that the copies of the waiting requests need at `bandwidth_mbit`.
+
+The primary alone cannot lengthen that time, so one that trickles or withholds is replaced when it
+is over.  A dead one gets no extension.  On slower lines the extension doubles with each view
+change, and stays so until requests need much less.
+"""
+
+from __future__ import annotations
+
+from comitia.kernel import NodeId, Out
+from comitia.protocols.pbft.messages import size_of
+from comitia.protocols.pbft.section import Section
+
+GAP_TICKS = 2
+"""A message still counts as arriving after a gap of so many ticks, as a lost packet causes it."""
+ALIVE_TICKS = 10
+"""A peer counts as alive for so long after a STATUS, or a part of a large message."""
+
+
+class TransferTimes(Section):
+    """Notes whose large messages are arriving, and extends the view change timer for them."""
+
+    def note_arrivals(self, out: Out) -> None:
+        for peer in self.progress_reports:
+            if out.is_arriving(peer):
+                self.arrival_ticks = self.arrival_ticks.set(peer, self.ticks)
+
+    def is_arriving(self, peer: NodeId) -> bool:
+        return peer in self.arrival_ticks and self.ticks - self.arrival_ticks[peer] <= GAP_TICKS
+
+    def is_alive(self, peer: NodeId) -> bool:
+        if peer not in self.progress_reports:
+            return peer == self.id
+        report_tick, _ = self.progress_reports[peer]
+        return self.ticks - max(report_tick, self.arrival_ticks.get(peer, 0)) <= ALIVE_TICKS
+
+    def transfer_ticks(self, size: int) -> int:
+        return size // self.line_bytes
+
+    def may_still_arrive(self, peer: NodeId, waited_ticks: int) -> bool:
+        longest = self.transfer_ticks(self.limits.batch_bytes) << self.line_doublings
+        return waited_ticks < GAP_TICKS or (self.is_arriving(peer) and waited_ticks < longest)
+
+    def awaited_bytes(self) -> int:
+        """Return the bytes that each backup needs before the timer can stop; at most a batch."""
+        if self.entered:
+            # A primary must not gain time by requests of its own.  This replica's travel twice.
+            size = sum(
+                size_of(request) * (2 if client == self.id else 1)
+                for (client, _), (_, request) in self.waiting.items()
+                if client < 0 or client == self.id or self.options.members_ask
+            )
+        else:
+            size = self.new_view_bytes()
+        return min(size, self.limits.batch_bytes)
+
+    def allowed_extension(self) -> int:
+        """Return the ticks by which the timer may be extended for the copies of what it awaits."""
+        size = self.awaited_bytes() * len(self.others)
+        doublings = max(self.consecutive_view_changes, self.line_doublings)
+        return self.transfer_ticks(size << min(doublings, self.options.most_doublings))
+
+    def waits_for_own_line(self, out: Out) -> bool:
+        """Is this replica still receiving what others may have?  It would leave its view alone."""
+        if not self.entered:
+            return self.is_fetching()
+        is_uploading = any(out.is_arriving(id) for id, _ in self.keys.public if id < 0)
+        if len(set(self.possible_suppliers()).intersection(self.members)) > self.faults:
+            return is_uploading or any(map(out.is_arriving, self.others))
+        return is_uploading and out.is_arriving(self.primary_of(self.view))
+
+    def extend_timer(self, out: Out) -> bool:
+        allowed = self.allowed_extension()
+        if self.waits_for_own_line(out):
+            allowed = max(allowed, self.transfer_ticks(self.limits.batch_bytes))
+        if self.extension_ticks >= allowed or not self.is_alive(self.primary_of(self.view)):
+            return False
+        self.extension_ticks += 1
+        out.set_timer("view-change", after=(self.options.status_ms, self.options.status_ms))
+        return True
+
+    def awaits_transfer(self) -> bool:
+        is_late = self.extension_ticks or self.consecutive_view_changes
+        return bool(is_late and self.allowed_extension())
+
+    def end_extension(self, has_failed: bool) -> None:
+        if has_failed and 0 < self.allowed_extension() < 2 * self.extension_ticks:
+            self.line_doublings = min(self.line_doublings + 1, self.options.most_doublings)
+        elif self.line_doublings and not has_failed:
+            needed = self.transfer_ticks(self.timed_bytes * len(self.others))
+            if 4 * self.extension_ticks < needed << self.line_doublings:
+                self.line_doublings -= 1
+        self.extension_ticks = self.timed_bytes = 0

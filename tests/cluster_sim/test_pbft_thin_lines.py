@@ -1,0 +1,357 @@
+"""PBFT on lines of 10 Mbit/s, with the default options and with liars; `-s` prints figures."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from dataclasses import replace
+from functools import partial
+
+import pytest
+from line_scenarios import (
+    KB,
+    MB,
+    Client,
+    Probe,
+    check_scenario,
+    epoch,
+    logged,
+    now,
+    run_scenario,
+    set_lines,
+)
+
+from comitia.node.transport.snapshot_sources import SourceTrials
+from comitia.node.transport.snapshot_transfer import SnapshotTransfers
+from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft.limits import LARGEST_OPERATION
+from comitia.protocols.pbft.messages import CatchUp, CommittedDigests, Proposal
+from comitia.sim.mutants import Mutant, edited
+
+pytestmark = pytest.mark.slow
+
+EACH_WAY = pytest.mark.parametrize("authenticator", ["signatures", "macs"])
+PATIENT_MS = 300_000
+FREQUENT_SNAPSHOTS = {"snapshot_bytes": 1 << 20}
+
+
+def show(**figures: float) -> None:
+    text = ", ".join(f"{name} {value:.3g}" for name, value in figures.items())
+    print(f" [{text}]", end="", file=sys.__stdout__, flush=True)
+
+
+async def seconds_until(condition, limit_s: float) -> float:
+    began_s = now()
+    while not condition():
+        assert now() - began_s < limit_s, f"not done after {limit_s} s"
+        await asyncio.sleep(0.1)
+    return now() - began_s
+
+
+def is_level(cluster, id: int) -> bool:
+    hosts = cluster.hosts()
+    return id in hosts and hosts[id].applied >= max(each.applied for each in hosts.values()) - 1
+
+
+# Lies.
+
+
+def withholds(cluster, id: int) -> None:
+    host = cluster.hosts()[id]
+    post, bulk = host.post, Proposal | CatchUp | CommittedDigests
+    host.post = lambda to, message: isinstance(message, bulk) or post(to, message)
+    host.snapshots.transfers._on_progress = lambda src, progress: None
+
+
+def trickles(cluster, id: int) -> None:
+    cluster.machine(id).set_bandwidth(10, up_mbit=0.7)
+
+
+def reads_slowly(cluster, id: int) -> None:
+    cluster.machine(id).set_bandwidth(0.3, up_mbit=10)
+
+
+# Scenarios.
+
+
+async def large_writes(cluster, size=MB, mbit=10, count=1, limit_s=4.0, views=0, lie=None, liar=1):
+    set_lines(cluster, mbit)
+    await (writer := Client(cluster, 1, PATIENT_MS)).write(1, 1)
+    probe = Probe(Client(cluster, 2, PATIENT_MS), pause_s=0.2)
+    await seconds_until(lambda: probe.done, 5)
+    before, view = cluster.carried_bytes(), epoch(cluster)
+    if lie:
+        lie(cluster, liar)
+    writes = asyncio.create_task(writer.write(count, size))
+    write_s = await seconds_until(writes.done, 2 * count * limit_s)
+    await writes
+    done = probe.done
+    await seconds_until(lambda: probe.done > done + 2, limit_s)
+    copies = (cluster.carried_bytes() - before) / size / count
+    show(write_s=write_s, outage_s=probe.longest_s, copies=copies, views=epoch(cluster) - view)
+    assert probe.longest_s <= limit_s and epoch(cluster) - view <= views
+    if lie:
+        assert cluster.leader() != liar
+    elif not views:
+        assert copies < 1.25 * (len(cluster.ids) - 1)
+
+
+async def failover(cluster):
+    set_lines(cluster, 10)
+    await (client := Client(cluster, 1)).write(25, 10 * KB)
+    before = cluster.carried_bytes()
+    cluster.kill(cluster.leader())
+    probe = Probe(client, pause_s=0.1)
+    await seconds_until(lambda: probe.done > 2, 3)
+    show(outage_s=probe.longest_s, megabytes=(carried := cluster.carried_bytes() - before) / MB)
+    assert carried < 25 * 10 * KB * len(cluster.ids) ** 2 / 8
+
+
+async def failover_with_a_fetch(cluster, late=4):
+    """The new view needs a replica that lacks a prepared batch."""
+    await (client := Client(cluster, 1, PATIENT_MS)).write(1, 1)
+    cluster.kill(late)
+    await client.write(1, 2 * MB)
+    set_lines(cluster, 10)
+    before = cluster.carried_bytes(to=late)
+    cluster.kill(1)
+    cluster.start(late)
+    probe = Probe(client)
+    outage_s = await seconds_until(lambda: probe.done, 10)
+    copies = (cluster.carried_bytes(to=late) - before) / 2 / MB
+    show(outage_s=outage_s, copies=copies, views=epoch(cluster))
+    assert copies < 2.3
+
+
+async def catch_up(cluster, lie=None, limit_s=5.0, count=30):
+    late = cluster.ids[-1]
+    await (client := Client(cluster, 1)).write(1, 1)
+    cluster.kill(late)
+    await client.write(count, 3 * MB // count)
+    set_lines(cluster, 10)
+    before = cluster.carried_bytes(to=late)
+    cluster.start(late)
+    if lie:
+        lie(cluster, 1)
+    else:
+        Probe(client)
+    back_s = await seconds_until(lambda: is_level(cluster, late), limit_s)
+    await asyncio.sleep(1)
+    show(back_s=back_s, megabytes=(received := cluster.carried_bytes(to=late) - before) / MB)
+    assert received < (5 if lie else 4) * MB
+
+
+async def download(cluster, lie=None, writes=False, limit_s=13.0, most_bytes=13 * MB):
+    """A replica needs a snapshot of 10 MB, which takes 8 s."""
+    late = cluster.ids[-1]
+    await (client := Client(cluster, 1)).write(1, 1)
+    cluster.kill(late)
+    await client.write(12, 10 * MB // 12)
+    await asyncio.sleep(0.5)
+    set_lines(cluster, 10, [late], local_clients=True)
+    before = cluster.carried_bytes(to=late)
+
+    async def keep_writing() -> None:
+        while True:
+            await client.call("SET", "busy", bytes(125 * KB))
+            await asyncio.sleep(0.4)
+
+    cluster.start(late)
+    await seconds_until(lambda: cluster.carried_bytes(to=late) - before > 2 * MB, 5)
+    tasks = [asyncio.create_task(keep_writing())] if writes else []
+    if lie:
+        assert "node=1" in logged(cluster, "receiving snapshot")[0]
+        lie(cluster, 1)
+    rest_s = await seconds_until(lambda: is_level(cluster, late), limit_s)
+    show(rest_s=rest_s, megabytes=(received := cluster.carried_bytes(to=late) - before) / MB)
+    assert len(logged(cluster, "snapshot received")) == 1 and received < most_bytes
+    assert not any(each.done() for each in tasks)
+    nodes = [host.node for host in cluster.hosts().values()]
+    await seconds_until(lambda: not any(node.retained for node in nodes), 2)
+
+
+slower_line = partial(large_writes, size=300 * KB, mbit=2, count=4, limit_s=15, views=2)
+lying_primary = partial(large_writes, limit_s=8, views=1, lie=trickles)
+lying_supplier = partial(catch_up, limit_s=11, lie=trickles)
+lying_source = partial(download, limit_s=16, most_bytes=16 * MB, lie=trickles)
+busy_download = partial(download, writes=True, limit_s=30, most_bytes=25 * MB)
+
+
+def options_of(scenario, authenticator="signatures"):
+    is_download = getattr(scenario, "func", scenario) is download
+    return {"authenticator": authenticator} | (FREQUENT_SNAPSHOTS if is_download else {})
+
+
+def check(scenario, authenticator, nodes=4, **arguments) -> None:
+    options = options_of(scenario, authenticator)
+    check_scenario(partial(scenario, **arguments), "pbft", nodes, options=options)
+
+
+@EACH_WAY
+def test_a_write_of_a_megabyte_travels_once_and_changes_no_view(authenticator):
+    check(large_writes, authenticator)
+
+
+@EACH_WAY
+@pytest.mark.campaign
+@pytest.mark.parametrize("nodes", [4, 7])
+def test_the_largest_request_ends_without_a_view_change(authenticator, nodes):
+    check(large_writes, authenticator, nodes, size=LARGEST_OPERATION - KB, limit_s=6 * (nodes - 1))
+
+
+@EACH_WAY
+@pytest.mark.campaign
+def test_on_a_slower_line_only_the_first_large_write_changes_views(authenticator):
+    check(slower_line, authenticator)
+
+
+@EACH_WAY
+@pytest.mark.parametrize("nodes", [4, pytest.param(7, marks=pytest.mark.campaign)])
+def test_a_failover_sends_no_old_batches(authenticator, nodes):
+    check(failover, authenticator, nodes)
+
+
+@EACH_WAY
+@pytest.mark.campaign
+@pytest.mark.parametrize("late", [2, 4], ids=["primary", "backup"])
+def test_a_new_view_waits_for_a_batch_that_a_replica_lacks(authenticator, late):
+    check(failover_with_a_fetch, authenticator, late=late)
+
+
+@EACH_WAY
+@pytest.mark.parametrize("nodes", [4, pytest.param(7, marks=pytest.mark.campaign)])
+def test_a_returning_replica_gets_what_it_missed_about_once(authenticator, nodes):
+    check(catch_up, authenticator, nodes)
+
+
+@pytest.mark.parametrize("nodes", [4, pytest.param(7, marks=pytest.mark.campaign)])
+def test_a_download_keeps_a_source_that_delivers(nodes):
+    check(download, "macs", nodes, most_bytes=(11 + 2 * (nodes // 3)) * MB)
+
+
+@EACH_WAY
+@pytest.mark.variants_in_ci("macs")
+def test_one_download_suffices_while_newer_snapshots_appear(authenticator):
+    check(busy_download, authenticator)
+
+
+@EACH_WAY
+@pytest.mark.parametrize(
+    "lie",
+    [
+        trickles,
+        *(pytest.param(each, marks=pytest.mark.campaign) for each in (withholds, reads_slowly)),
+    ],
+)
+def test_a_slow_liar_does_not_stay_primary(authenticator, lie):
+    check(lying_primary, authenticator, lie=lie)
+
+
+@EACH_WAY
+@pytest.mark.campaign
+def test_a_backup_that_reads_slowly_delays_nobody(authenticator):
+    check(large_writes, authenticator, lie=reads_slowly, liar=3, count=2)
+
+
+@EACH_WAY
+@pytest.mark.campaign
+@pytest.mark.parametrize("lie", [withholds, trickles])
+@pytest.mark.parametrize("scenario", [lying_supplier, lying_source], ids=["batches", "snapshot"])
+def test_a_slow_liar_delays_a_returning_replica_by_seconds(authenticator, scenario, lie):
+    check(scenario, authenticator, lie=lie)
+
+
+def mutant(description: str, owner: type, method: str, old: str, new: str) -> Mutant:
+    return replace(edited(description, getattr(owner, method), old, new), owner=owner)
+
+
+R = PbftReplica
+CASES = [
+    (
+        mutant(
+            "timers expect a fast line to each peer",
+            R,
+            "allowed_extension",
+            " * len(self.others)",
+            " * 0",
+        ),
+        large_writes,
+    ),
+    (
+        mutant(
+            "backups forward what the primary has",
+            R,
+            "may_lack",
+            "size_of(request) <= LONG_BYTES",
+            "True",
+        ),
+        large_writes,
+    ),
+    (
+        mutant(
+            "each request finds the line's rate anew",
+            R,
+            "end_extension",
+            "self.line_doublings + 1",
+            "0",
+        ),
+        slower_line,
+    ),
+    (mutant("a primary may trickle for ever", R, "extend_timer", "+= 1", "+= 0"), lying_primary),
+    (
+        mutant(
+            "a VIEW-CHANGE carries its batches",
+            R,
+            "send_fitting",
+            "if self.all_take_digests",
+            "if False",
+        ),
+        failover,
+    ),
+    (mutant("every peer sends the missed batches", R, "status", "self.supplier", "0"), catch_up),
+    (
+        mutant(
+            "a supplier may trickle for ever",
+            R,
+            "may_still_arrive",
+            " and waited_ticks < longest",
+            "",
+        ),
+        lying_supplier,
+    ),
+    (
+        mutant(
+            "every source sends the whole snapshot",
+            SnapshotTransfers,
+            "_on_offer",
+            "bool(others)",
+            "False",
+        ),
+        download,
+    ),
+    (
+        mutant(
+            "a source may trickle for ever", SourceTrials, "admits", "src not in losers", "False"
+        ),
+        lying_source,
+    ),
+    (
+        mutant(
+            "a newer snapshot outdates a download",
+            R,
+            "retain_until",
+            "not self.downloaders",
+            "True",
+        ),
+        busy_download,
+    ),
+]
+MUTANTS = [each for each, _ in CASES]
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(("fault", "scenario"), CASES, ids=map(str, MUTANTS))
+def test_a_mutant_fails_its_scenario(fault, scenario):
+    with fault.patched():
+        violation = run_scenario(scenario, "pbft", options=options_of(scenario)).violation
+    assert violation and "assert" in str(violation), violation
