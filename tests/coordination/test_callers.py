@@ -231,7 +231,8 @@ def test_a_block_that_has_released_early_spares_the_next_holder(member, connect,
 def test_a_block_that_has_moved_to_another_exit_stack_frees_its_own_place(member, connect):
     slots, stack = connect(member).semaphore("x", 2), ExitStack()
     first = stack.enter_context(slots)
-    with slots as second:
+    with ExitStack() as other:
+        second = other.enter_context(slots)
         stack.pop_all().close()
         assert first.lost and not second.lost
 

@@ -7,6 +7,7 @@ import sys
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from contextvars import Context, ContextVar
 
 import pytest
@@ -133,6 +134,22 @@ def test_a_finalizer_does_not_wait_for_the_session(member, connect, holder, wher
         collector = threading.Thread(target=gc.collect, args=(0,), daemon=True)
         loop.call_soon_threadsafe(lambda: (collector.start(), collector.join(60)))
     assert connect(member).lock("x").acquire(wait=30)
+
+
+@pytest.mark.parametrize("is_stacked", [False, True])
+def test_a_collected_generator_frees_its_own_place(member, connect, is_stacked):
+    slots = connect(member).semaphore("x", 2)
+
+    def rows():
+        with ExitStack() if is_stacked else slots as entered:
+            yield entered.enter_context(slots) if is_stacked else entered
+
+    garbage, kept = [rows()], rows()
+    first, second = next(garbage[0]), next(kept)
+    garbage.append(garbage)
+    del garbage
+    gc.collect(0)
+    assert first.lost and not second.lost
 
 
 def test_only_the_collecting_thread_must_not_wait():

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-import weakref
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import Context
@@ -34,8 +33,7 @@ _CONTEXT_METHODS = "__enter__", "__exit__", "__aenter__", "__aexit__"
 class Scope(NamedTuple):
     """Identifies a running function, or an exit stack, for as long as that exists."""
 
-    identity: object
-    """The address of the frame, or a weak reference to the exit stack."""
+    address: int
     code: CodeType | None
     """None for an exit stack."""
 
@@ -60,13 +58,13 @@ class Caller:
         self.thread, self._is_task = threading.get_ident(), task is not None
         self.task = task
         """None once it has ended, because it keeps its result, or the frames of its exception."""
-        self._calls: list[tuple[Scope, object, int]] = []
-        """In a thread that may be a pool's: the scope, mark and instruction of each frame."""
+        self._calls: dict[Scope, tuple[object, int]] = {}
+        """In a thread that may be a pool's: the mark and the instruction of each frame."""
         if task is not None:
             task.add_done_callback(self._forget_task, context=Context())
         elif self.thread != threading.main_thread().ident:
             frames = (each for each in _stack(sys._getframe(1)) if not _is_library(each))
-            self._calls = [(_scope(each), _mark(each), each.f_lasti) for each in frames]
+            self._calls = {_scope(each): (_mark(each), each.f_lasti) for each in frames}
 
     def _forget_task(self, _: object) -> None:
         self.task = None
@@ -94,12 +92,10 @@ class Caller:
         return any(map(self._continues_in, _stack(sys._getframe(1))))
 
     def _continues_in(self, frame: FrameType) -> bool:
-        present = _scope(frame)
-        return any(
-            scope.code is None or (frame.f_trace is mark and _has_moved(frame, instruction))
-            for scope, mark, instruction in self._calls
-            if scope == present
-        )
+        if (scope := _scope(frame)) not in self._calls:
+            return False
+        mark, instruction = self._calls[scope]
+        return scope.code is None or (frame.f_trace is mark and _has_moved(frame, instruction))
 
 
 def _stack(frame: FrameType | None) -> Iterator[FrameType]:
@@ -114,7 +110,8 @@ def _is_library(frame: FrameType) -> bool:
 
 def _scope(frame: FrameType) -> Scope:
     if frame.f_code in _EXIT_STACK_METHODS:
-        return Scope(weakref.ref(frame.f_locals["self"]), None)
+        stack = frame.f_locals["self"]  # `pop_all` moves its callbacks to another one
+        return Scope(id(getattr(stack, "_exit_callbacks", stack)), None)
     return Scope(id(frame), frame.f_code)
 
 

@@ -142,7 +142,7 @@ class HeldLock:
     release = DualMethod(_release, _release_aio)
 
     def __enter__(self) -> HeldLock:
-        if self._active:  # the block takes over from whoever has called `acquire`
+        if self._active and not self._in_block:  # the block takes over from `acquire`
             self._caller.close()
             self._caller, self._in_block = Caller(current_task()), True
         return self
@@ -456,21 +456,14 @@ class DistributedLock:
         self, here: list[HeldLock], task: object, block: Scope | None
     ) -> list[HeldLock]:
         """Return those of `here` that the caller most likely means, oldest first."""
-        if block is not None:
-            handles = filter(None, (each() for each in self._blocks.keyrefs()))
-            scopes = {each: self._blocks.get(each) for each in handles if each.token}
-            if entered := [each for each, scope in scopes.items() if scope == block]:
-                if entered[-1] in here:
-                    return entered
-                # The block has released its own, and may have acquired another since.
-                self._blocks.pop(entered[-1], None)
-                return [
-                    each for each in here if each._caller.is_current(task) and not each._in_block
-                ]
-            if block.code is None:  # `pop_all` has moved the block from another exit stack
-                stacked = {each for each, scope in scopes.items() if scope and scope.code is None}
-                here = [each for each in here if each in stacked] or here
         own = [each for each in here if each._caller.is_current(task)]
+        handles = filter(None, (each() for each in self._blocks.keyrefs())) if block else ()
+        if entered := [each for each in handles if each.token and self._blocks.get(each) == block]:
+            if entered[-1] in here:
+                return entered
+            # The block has released its own, and may have acquired another since.
+            self._blocks.pop(entered[-1], None)
+            return [each for each in own if not each._in_block]
         here = own or here
         if not (own and block):
             here = [each for each in here if not each._in_block] or here
