@@ -1,7 +1,10 @@
 """A restricted user can neither find nor change the lock session of another user."""
 
 import pytest
+from click.testing import CliRunner
 
+import comitia
+from comitia.cli import main
 from comitia.machines.locks.machine import OTHER_USER, WRITES
 from comitia.machines.redis import Redis
 
@@ -102,3 +105,14 @@ def test_sessions_have_users_from_level_8_on_and_snapshots_keep_them():
     assert copy.renews(do("ann", "RENEW new"))
     assert copy.apply([copy.expire(b"new", 2)]) == [1]
     assert not copy.coordination.table.users
+
+
+@pytest.mark.heavy
+def test_the_library_and_the_command_serve_a_restricted_user(login, port):
+    login("web", "~web:* +@read +@write")
+    url = f"comitia://web:any@127.0.0.1:{port}"
+    run = ["lock", "run", "job", "--url", url, "--wait", "0", "--", "true"]
+    with comitia.connect(url) as session, session.lock("job"):
+        assert "is held by another" in CliRunner().invoke(main, run).output
+    assert CliRunner().invoke(main, run).exit_code == 0
+    assert login("default")("COORDINATION.ASK SESSIONS") == "*0"
