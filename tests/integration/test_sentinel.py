@@ -8,7 +8,7 @@ from signal import SIGKILL
 
 import pytest
 import redis
-from processes import running, wait
+from processes import Cluster, running, wait
 from redis.sentinel import Sentinel
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("steady")]
@@ -40,3 +40,23 @@ def test_the_sentinel_of_redis_py_finds_the_next_leader(tmp_path: Path) -> None:
         wait(lambda: len(sentinel.discover_slaves("mymaster")) == 1, "the one that is left")
         cluster.start(first)
         wait(lambda: len(sentinel.discover_slaves("mymaster")) == 2, "the one that came back")
+
+
+@pytest.mark.parametrize("protocol", ["caspaxos"])
+def test_without_a_log_a_member_without_a_quorum_names_another(
+    tmp_path: Path, protocol: str
+) -> None:
+    cluster = Cluster(tmp_path, protocol=protocol)
+    cluster.start_all()
+    try:
+        cluster.wait_until_loaded()
+        sentinel = Sentinel([("127.0.0.1", cluster.redis[1])], socket_timeout=60)
+        wait(lambda: len(sentinel.discover_slaves("mymaster")) == 2, "the other members")
+        assert sentinel.discover_master("mymaster")[1] == cluster.redis[1]
+        for id in (2, 3):
+            cluster.signal(id, SIGKILL)
+        wait(lambda: sentinel.discover_master("mymaster")[1] != cluster.redis[1], "a guess")
+        with pytest.raises(redis.ResponseError, match="NOQUORUM"):
+            cluster.client(1).execute_command("SENTINEL", "CKQUORUM", "mymaster")
+    finally:
+        cluster.stop()

@@ -106,6 +106,23 @@ def test_drizzle_kit_pushes_a_schema_and_its_changes(node, member: SqlMembers, d
     assert db.execute("SELECT * FROM notes").fetchall() == [(1, "kept", 3)]
 
 
+def test_drizzle_s_migrations_change_a_column_and_keep_dependent_rows(node, db) -> None:
+    def migrate(stars: int) -> None:
+        schema = DRIZZLE_SCHEMA % f"stars: integer().default({stars})"
+        options = "--dialect=sqlite", "--schema=main.mjs"
+        node(schema, "node_modules/drizzle-kit/bin.cjs", "generate", *options)
+        node(example("drizzle(") + example("migrationsFolder"))
+        db.execute("INSERT INTO notes DEFAULT VALUES")
+
+    migrate(3)
+    db.execute("CREATE TABLE tags (note REFERENCES notes (id) ON DELETE CASCADE)")
+    db.execute("INSERT INTO tags VALUES (1)")
+    migrate(5)
+    migrate(3)
+    assert db.execute("SELECT stars FROM notes").fetchall() == [(3,), (5,), (3,)]
+    assert db.execute("SELECT * FROM tags").fetchall() == [(1,)]
+
+
 PRISMA_SCHEMA = """
 generator client {
   provider = "prisma-client-js"
