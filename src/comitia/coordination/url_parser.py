@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import ssl
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -31,6 +32,21 @@ class Endpoint(NamedTuple):
     def authority_file(self) -> str | None:
         """The path of the CA certificate, or None to use the system's trust store."""
         return None if self.authority == SYSTEM else self.authority
+
+    def tls_context(self) -> ssl.SSLContext:
+        """Return a context that trusts `authority` alone, and checks the name of the host.
+
+        The contexts of client libraries also trust the system's authorities.  Call this for each
+        connection, so that renewed files count.  Raises OSError.
+        """
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        if self.authority == SYSTEM:
+            context.load_default_certs()
+        else:
+            context.load_verify_locations(self.authority)
+        if self.certificate is not None:
+            context.load_cert_chain(self.certificate, self.key)
+        return context
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"

@@ -20,6 +20,7 @@ from typing import Any, Protocol, cast
 from comitia.clients.member_choice import MemberChoice
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend, Place
 from comitia.coordination.backends.redis_client import (
+    MAX_IN_FLIGHT,
     ErrorReply,
     NoAnswer,
     RedisConnectionPool,
@@ -117,6 +118,7 @@ class ClusterBackend(LockBackend):
         self._members = make_clients(timeout_s)
         self._pollers = make_clients(timeout_s + LONG_POLL_S)
         self._choice = MemberChoice[int]()  # by index in both lists
+        self._slots = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._refused_s = 0.0  # when a member last said that the cluster cannot serve
         self._current: ClusterSession | None = None
         self._opening = SingleFlight(self._open)
@@ -137,8 +139,22 @@ class ClusterBackend(LockBackend):
         Unreachable after the session's time to live, and CoordinationError for an error reply.
         """
         command = name if name == "INFO" else f"COORDINATION.{name}"
-        members = among or self._members
         until_s = elapsed_s() + self._ttl_s
+        if among or args[0] in ("RENEW", "CLOSE"):  # a session has only one of each at a time
+            return await self._ask_members(among or self._members, command, args, on_retry, until_s)
+        async with self._slots:
+            if self.last_error and elapsed_s() > until_s:  # those before it have tried in vain
+                raise Unreachable(self.last_error)
+            return await self._ask_members(self._members, command, args, on_retry, until_s)
+
+    async def _ask_members(
+        self,
+        members: Sequence[MemberClient],
+        command: str,
+        args: Sequence[str | int],
+        on_retry: Callable[[], object],
+        until_s: float,
+    ) -> Any:
         problems: dict[str, Exception] = {}
         while True:
             for index in self._choice.in_order(range(len(members))):

@@ -27,9 +27,9 @@ from etcd3gw.client import Etcd3Client
 from etcd3gw.exceptions import Etcd3Exception
 
 from comitia.clients.member_choice import MemberChoice
-from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
+from comitia.coordination.backends.queue_locks import MAX_IN_FLIGHT, QueueBackend, QueueEntry
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
-from comitia.coordination.url_parser import Endpoint
+from comitia.coordination.url_parser import SYSTEM, Endpoint
 
 PREFIX = "comitia/"
 TOMBSTONE_PREFIX = f"{PREFIX}given up\0"
@@ -180,6 +180,11 @@ def _client(server: Endpoint, timeout_s: float) -> Etcd3Client:
     client.session.verify = server.authority_file or True
     if server.certificate is not None and server.key is not None:
         client.session.cert = (server.certificate, server.key)
+    adapter: Any = client.session.get_adapter(client.base_url)
+    pool_options = adapter.poolmanager.connection_pool_kw
+    pool_options["maxsize"] = MAX_IN_FLIGHT + 1  # one more for renewals
+    if server.authority == SYSTEM:  # by itself, requests knows only the authorities of certifi
+        pool_options["ssl_context"] = server._replace(certificate=None).tls_context()
     return client
 
 
@@ -194,8 +199,8 @@ def _post(server: Endpoint, client: Etcd3Client, path: str, body: dict[str, Any]
         if server.user is None or _parse_error(error)[1] not in (INVALID, NOT_AUTHENTICATED):
             raise
     who = {"name": server.user, "password": server.password or ""}
-    client.session.headers.pop("Authorization", None)
-    token = client.post(client.get_url("/auth/authenticate"), json=who)["token"]
+    anonymous = {"Authorization": None}  # for this request alone: other threads need their token
+    token = client.post(client.get_url("/auth/authenticate"), json=who, headers=anonymous)["token"]
     client.session.headers["Authorization"] = token
     return client.post(client.get_url(path), json=body)
 

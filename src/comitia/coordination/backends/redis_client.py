@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection
 from typing import Any
 
@@ -13,9 +14,19 @@ from redis.exceptions import AuthenticationError, RedisError, ResponseError
 from comitia.coordination.errors import LoginRefused, ObjectClosed, Unreachable
 from comitia.coordination.url_parser import Endpoint
 
+MAX_IN_FLIGHT = 100
+"""A backend lets further requests wait, because each takes a connection.  Renewals never wait."""
+
+# Private, so a version without it must fail at the import.
+_connection_arguments = redis.asyncio.Connection._connection_arguments
+
 
 class NoAnswer(Exception):
     """No reply arrived: the command may have been executed, or may still be."""
+
+
+class TimedOut(NoAnswer):
+    """The client has waited for its whole timeout."""
 
 
 class ErrorReply(Exception):
@@ -30,24 +41,35 @@ def unreachable(text: str, errors: Collection[BaseException]) -> Unreachable:
     return LoginRefused(text) if is_refused else Unreachable(text)
 
 
+class _TlsConnection(redis.asyncio.SSLConnection):
+    """A connection with the context of its `Endpoint`; redis-py has no option for that."""
+
+    def __init__(self, server: Endpoint, **options: Any) -> None:
+        super().__init__(**options)
+        self._endpoint = server
+
+    def _connection_arguments(self) -> dict[str, Any]:
+        return {**_connection_arguments(self), "ssl": self._endpoint.tls_context()}
+
+
 class RedisConnectionPool:
     """A pool of connections to one server, which grows on demand."""
 
     def __init__(self, server: Endpoint, timeout_s: float) -> None:
         self.server = server
-        self._client: Any = redis.asyncio.Redis(
+        tls: dict[str, Any] = {"connection_class": _TlsConnection, "server": server}
+        pool = redis.asyncio.ConnectionPool(
             host=server.host,
             port=server.port,
             username=server.user,
             password=server.password,
-            ssl=server.authority is not None,
-            ssl_ca_certs=server.authority_file,
-            ssl_certfile=server.certificate,
-            ssl_keyfile=server.key,
+            max_connections=sys.maxsize,  # at its limit, a pool fails instead of waiting
             socket_timeout=timeout_s,
             socket_connect_timeout=timeout_s,
             retry=Retry(NoBackoff(), 0),
+            **({} if server.authority is None else tls),
         )
+        self._client: Any = redis.asyncio.Redis.from_pool(pool)
 
     def __str__(self) -> str:
         return str(self.server)
@@ -58,7 +80,9 @@ class RedisConnectionPool:
             return await self._client.execute_command(*args)
         except ResponseError as error:
             raise ErrorReply(str(error)) from error
-        except (RedisError, OSError, TimeoutError) as error:
+        except (redis.TimeoutError, TimeoutError) as error:
+            raise TimedOut(str(error) or type(error).__name__) from error
+        except (RedisError, OSError) as error:
             raise NoAnswer(str(error) or type(error).__name__) from error
 
     async def close(self) -> None:

@@ -20,7 +20,8 @@ late, after another client has held the lock.  Counting in the first round (`INC
 clients one number.  `comitia.protocols.redlock` is this algorithm for the model checker, which
 finds both mistakes.
 
-**Differs**: masters that may evict keys do not count towards the majority. **Left out**: protection
+**Differs**: masters that may evict keys do not count towards the majority.  A master that has
+timed out gets only probes until it answers one.  **Left out**: protection
 against a master that forgets a lock (a restart without `appendfsync always`) or expires it early (a
 clock jump).  Two programs then hold the lock, as they do when a holder is paused for longer than
 its lock lasts: see docs/learn/redlock.md.
@@ -39,13 +40,15 @@ from typing import Any, cast
 
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend
 from comitia.coordination.backends.redis_client import (
+    MAX_IN_FLIGHT,
     ErrorReply,
     NoAnswer,
     RedisConnectionPool,
+    TimedOut,
     unreachable,
 )
 from comitia.coordination.errors import Lost, Unreachable, Unsupported
-from comitia.coordination.lease_timer import Lease, elapsed_s, wait_done
+from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, wait_done
 from comitia.coordination.url_parser import Endpoint
 
 DRIFT, DRIFT_S = 0.01, 0.002
@@ -107,9 +110,34 @@ class RedlockBackend(LockBackend):
         self._held: set[Claim] = set()
         self._checked: set[RedisConnectionPool] = set()
         """The masters that have passed the check of their eviction policy."""
+        self._silent: dict[RedisConnectionPool, asyncio.Task[None]] = {}
+        """The masters that have timed out, each with the task that probes it."""
+        self._slots = asyncio.Semaphore(MAX_IN_FLIGHT // len(servers) + 1)
 
     async def _call(self, master: RedisConnectionPool, *words: str | int) -> Any:
         """Send a command to one master.  Raises EvictionEnabled, NoAnswer or ErrorReply."""
+        if master in self._silent and len(self._masters) - len(self._silent) >= self._majority:
+            raise NoAnswer("it has not answered since a timeout")
+        try:
+            await self._check_eviction(master)
+            return await master.call(*words)
+        except TimedOut:
+            if master not in self._silent:
+                self._silent[master] = asyncio.create_task(self._probe(master))
+            raise
+
+    async def _probe(self, master: RedisConnectionPool) -> None:
+        """Keep one request in flight at a silent master, so that its return is noticed at once."""
+        while master in self._silent:
+            try:
+                # It unlocks nothing.  A master that holds writes back would answer a PING.
+                await master.call("EVAL", UNLOCK, 1, "lock:", "")
+            except (NoAnswer, ErrorReply) as error:
+                if isinstance(error, TimedOut):
+                    continue
+            del self._silent[master]  # even an error delays no lock
+
+    async def _check_eviction(self, master: RedisConnectionPool) -> None:
         if master not in self._checked:
             with contextlib.suppress(ErrorReply):  # some hosting providers forbid INFO
                 memory = await master.call("INFO", "memory")
@@ -119,7 +147,6 @@ class RedlockBackend(LockBackend):
                         f"it removes locks when it is full: maxmemory-policy is {policy}"
                     )
             self._checked.add(master)
-        return await master.call(*words)
 
     async def _run_script(self, script: str, claim: Claim, *args: str | int) -> list[Any]:
         """Run `script` for a lock on every master; return the replies of the masters that answer.
@@ -159,10 +186,8 @@ class RedlockBackend(LockBackend):
             raise self._unsupported(f"keep a {claim.kind}")
         until_s = elapsed_s() + self._ttl_s
         while True:
-            state = claim.state = RedlockState(claim.value)
-            state.attempt = asyncio.get_running_loop().create_task(self._attempt(claim))
             try:
-                if await asyncio.shield(state.attempt):
+                if await self._attempt_in_turn(claim):
                     break
             except Unreachable as error:
                 self.last_error = str(error)
@@ -176,11 +201,20 @@ class RedlockBackend(LockBackend):
                     return False
             await asyncio.sleep(random.uniform(*RETRY_DELAYS_S))
         assert claim.lease is not None
+        state = cast(RedlockState, claim.state)
         self._held.add(claim)
         claim.lease.on_end(state, lambda: self._held.discard(claim))
         renewing = claim.lease.keep_alive(lambda: self._extend(claim))
         state.renewing = asyncio.get_running_loop().create_task(renewing)
         return True
+
+    async def _attempt_in_turn(self, claim: Claim) -> bool:
+        """Wait for a slot, and make an attempt that no cancellation interrupts."""
+        await self._slots.acquire()
+        state = claim.state = RedlockState(claim.value)
+        state.attempt = asyncio.get_running_loop().create_task(self._attempt(claim))
+        state.attempt.add_done_callback(lambda _: self._slots.release())
+        return await asyncio.shield(state.attempt)
 
     async def _attempt(self, claim: Claim) -> bool:
         """Try once to acquire the lock and a fencing token on a majority of the Redis masters.
@@ -225,12 +259,17 @@ class RedlockBackend(LockBackend):
             state.renewing.cancel()
         if state.attempt is not None:
             await wait_done(state.attempt)  # otherwise it might lock again after the unlock
-        await self._unlock(claim)
+        async with self._slots:
+            if state.renewing is None:  # it was never granted
+                await self._unlock(claim)
+            else:  # after Unreachable, the caller tries again until the lock has expired
+                await self._run_script(UNLOCK, claim)
 
     async def holders(self, place: str) -> list[Holder]:
         if not place.startswith(("lock:", "leader:")):
             raise self._unsupported("keep a registry")
-        replies = await self._broadcast("MGET", place, f"token:{place}")
+        async with self._slots:
+            replies = await self._broadcast("MGET", place, f"token:{place}")
         secret, count = Counter(secret for secret, _ in replies).most_common(1)[0]
         if secret is None or count < self._majority:
             return []
@@ -241,7 +280,10 @@ class RedlockBackend(LockBackend):
         for claim in list(self._held):
             assert claim.lease is not None
             claim.lease.end("the session was closed")
-            await self.release(claim)
+            with contextlib.suppress(Unreachable):  # the lock expires
+                await self.release(claim)
+        for probe in list(self._silent.values()):
+            await cancel_and_wait(probe)
         for master in self._masters:
             await master.close()
 
@@ -251,13 +293,12 @@ class RedlockBackend(LockBackend):
 
 
 def _unlock(servers: Sequence[Endpoint], held: Sequence[tuple[str, str]]) -> None:
+    async def unlock_at(master: RedisConnectionPool) -> None:
+        for place, secret in held:  # on one connection, however many they are
+            await master.call("EVAL", UNLOCK, 1, place, secret)
+
     async def unlock() -> None:
         masters = [RedisConnectionPool(server, UNLOCK_TIMEOUT_S) for server in servers]
-        calls = [
-            master.call("EVAL", UNLOCK, 1, place, secret)
-            for place, secret in held
-            for master in masters
-        ]
-        await asyncio.gather(*calls, return_exceptions=True)
+        await asyncio.gather(*map(unlock_at, masters), return_exceptions=True)
 
     asyncio.run(unlock())

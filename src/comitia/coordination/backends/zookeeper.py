@@ -43,6 +43,8 @@ ZooKeeper's leader counts from the last heartbeat that a follower has forwarded,
 twice per tick.  If that follower fails, the leader may know only the previous renewal, which is a
 third of the period older.  No session is shorter than two ticks.
 """
+END_TIMEOUT_S = 1.0
+"""The timeout, per server, for ending the session of a process that has exited."""
 MAX_CACHED_PARENTS = 1000
 SEQUENCE_NUMBERS = 1 << 32
 """The sequence numbers of a parent's children wrap around after this many."""
@@ -98,8 +100,10 @@ class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
     notices a silent server only by its pings, and sends none while the program makes requests.
     """
 
-    def __init__(self, timeout_s: float) -> None:
+    def __init__(self, timeout_s: float, server: Endpoint | None = None) -> None:
+        """All connections use the TLS options of `server`."""
         super().__init__()
+        self._server = server
         self._min_timeout_s = self._timeout_s = timeout_s
         self.silence_s = math.inf
         """A server that sends nothing for this long after a request loses the connection."""
@@ -114,7 +118,11 @@ class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
         if skips:
             raise ConnectionDropped(SILENT)
         timeout = min(timeout, self._min_timeout_s)
-        return super().create_connection(address, timeout=timeout, **kwargs)
+        plain = super().create_connection(address, timeout=timeout, **kwargs)
+        if self._server is None or self._server.authority is None:
+            return plain
+        with plain:  # the TLS socket takes its descriptor over
+            return self._server.tls_context().wrap_socket(plain, server_hostname=kwargs["hostname"])
 
     def select(self, reading: Any, writing: Any, failing: Any, timeout: float) -> Any:
         """Wait for sockets like `select.select`, but with shorter timeouts.
@@ -151,7 +159,7 @@ class ZooKeeperSession:
         logger.addFilter(log_filter)
         logger.parent = logging.getLogger()
         hosts = ",".join(map(str, servers))
-        handler = ShortTimeoutHandler(self._timeout_s)
+        handler = ShortTimeoutHandler(self._timeout_s, servers[0])
         self._client: Any = KazooClient(
             hosts,
             timeout=ttl_s * TIMEOUT_FACTOR,
@@ -329,13 +337,14 @@ class ZooKeeperSession:
 
 def _end(servers: Sequence[Endpoint], session: tuple[int, bytes]) -> None:
     hosts, identity = ",".join(map(str, servers)), _credentials(servers[0])
-    client = KazooClient(hosts, client_id=session, **identity)
+    handler = ShortTimeoutHandler(END_TIMEOUT_S, servers[0])
+    client = KazooClient(hosts, client_id=session, handler=handler, **identity)
     client.start()
     client.stop()
 
 
 def _credentials(server: Endpoint) -> dict[str, Any]:
-    """Return kazoo's options for authentication and TLS.
+    """Return kazoo's options for authentication.
 
     If a user is given, only that user may access the znodes that the client creates.
     """
@@ -343,9 +352,6 @@ def _credentials(server: Endpoint) -> dict[str, Any]:
     if server.user is not None:
         found["auth_data"] = [("digest", f"{server.user}:{server.password or ''}")]
         found["default_acl"] = CREATOR_ALL_ACL
-    if server.authority is not None:
-        found |= {"use_ssl": True, "check_hostname": True, "ca": server.authority_file}
-        found |= {"certfile": server.certificate, "keyfile": server.key}
     return found
 
 
