@@ -5,6 +5,7 @@ Each function puts the member `id` into its state, for the rest of the run.
 
 from __future__ import annotations
 
+import errno
 from itertools import permutations
 
 from comitia.cluster_sim.defects import defect
@@ -40,6 +41,17 @@ async def disk_full(cluster, id):
     cluster.disk(id).fullness = Fullness.ALL
 
 
+async def disk_nearly_full(cluster, id):
+    """The log has room, but no spare segment: the member refuses writes, and serves reads."""
+    cluster.disk(id).fullness = Fullness.GROWTH
+    storage = cluster.hosts()[id].storage
+
+    def prepare(*arguments):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    storage.wal.prepare, storage._spare_for_segment = prepare, -1
+
+
 async def disk_hangs(cluster, id):
     cluster.disk(id).hangs_until_s = cluster.world.now + FOR_EVER_S
 
@@ -62,6 +74,16 @@ async def not_added(cluster, id):
 
 STATES = {
     f"{enter.__name__}-{role}": (enter, role)
-    for enter in (cut_off, silent, switched_off, loading, disk_full, disk_hangs, stalled, removed)
+    for enter in (
+        cut_off,
+        silent,
+        switched_off,
+        loading,
+        disk_full,
+        disk_nearly_full,
+        disk_hangs,
+        stalled,
+        removed,
+    )
     for role in ("leader", "follower")
 } | {"not_added": (not_added, "outsider")}

@@ -16,23 +16,23 @@ from importlib import import_module
 import pytest
 import simulated_threads
 from client_rows import ROWS
+from line_scenarios import run_scenario
 from member_states import STATES
 
+from comitia.bft.replica_links import GatewaySettings
 from comitia.cluster_sim import network
 from comitia.cluster_sim.blocking import run_blocking
-from comitia.cluster_sim.cluster import Hardware
-from comitia.cluster_sim.plan import Plan
-from comitia.protocols import load
+from comitia.cluster_sim.byzantine.cluster import KEYS
+from comitia.node.tls.keyring import generate
 
 simulation = import_module("comitia.cluster_sim.run")
 
-SETTINGS = {"options": {"election_timeout_ms": 1000, "heartbeat_ms": 250}}
+RAFT_OPTIONS = {"election_timeout_ms": 1000, "heartbeat_ms": 250}
 """Few heartbeats save CPU time."""
-WORKERS, PAUSE_S = 6, 3.0
+PAUSE_S, RETRY_S = 3.0, 0.5
 TIMEOUTS = 4
 """After this many of its timeouts, a client has settled: no request fails or is slow any more."""
-SLOW_S = 0.5
-NEW_AFTER_S, WATCHED_S = 8, 35
+NEW_AFTER_S = 6
 
 
 async def call(function, *arguments):
@@ -44,22 +44,25 @@ async def call(function, *arguments):
 class Program:
     """Connects, and lets its workers make requests until the run ends."""
 
-    def __init__(self, name, world, row, addresses):
+    def __init__(self, name, cluster, row, addresses):
+        world = cluster.world
+        process = cluster.workstation.shell if row.service == "admin" else world.running
         self.name, self._world, self._row = name, world, row
         self.since_s = self.troubled_s = world.now
         self.trouble, self.errors, self._pending = "", 0, {"the start": world.now}
-        self._task = asyncio.create_task(self._run(addresses))
+        self._task = process.create_task(self._run(addresses))
 
     async def _run(self, addresses):
         while not (request := await self._timed("the start", self._row.connect, addresses)):
-            await asyncio.sleep(SLOW_S)
-        await asyncio.gather(*(self._work(request, f"{self.name}{n}") for n in range(WORKERS)))
+            await asyncio.sleep(RETRY_S)
+        workers = [f"{self.name}{number}" for number in range(self._row.workers)]
+        await asyncio.gather(*(self._work(request, worker) for worker in workers))
 
     async def _work(self, request, worker):
         while True:
             await self._timed(worker, request, worker)
             is_calm = self._world.now > max(self.since_s, self.troubled_s) + 2 * PAUSE_S
-            await asyncio.sleep(random.uniform(0, PAUSE_S * (5 if is_calm else 1)))
+            await asyncio.sleep(random.uniform(0, self._row.watched_s if is_calm else PAUSE_S))
 
     async def _timed(self, who, function, argument):
         self._pending[who] = self._world.now
@@ -74,7 +77,7 @@ class Program:
         return result
 
     def _note_if_slow(self, who):
-        if (taken_s := self._world.now - self._pending[who]) > SLOW_S:
+        if (taken_s := self._world.now - self._pending[who]) > self._row.slow_s:
             self._note(f"{who} has taken {taken_s:.1f} s")
 
     def _note(self, trouble):
@@ -104,13 +107,26 @@ async def run_cell(row, state, cluster):
     world, (enter, role) = cluster.world, STATES[state]
     simulated_threads.install(world)
     random.shuffle = lambda hosts: None  # kazoo must begin with the bad member too
+    outsider = cluster.add_machine() if role == "outsider" else None
+    if row.service == "pbft":
+        cluster.checks_members = False
+        await cluster.start_all()
     for id in cluster.ids:
         cluster.start(id)
-    bad = leader = await cluster.wait_until_healthy()
-    if role != "leader":
-        bad = min({*cluster.ids} - {leader}) if role == "follower" else cluster.add_machine()
-    addresses = [cluster.address(row.service, id) for id in dict.fromkeys([bad, *cluster.ids])]
-    connected = Program("connected", world, row, addresses)
+    leader = await cluster.wait_until_healthy()
+    bad = outsider or (leader if role == "leader" else min({*cluster.ids} - {leader}))
+    ids = [*dict.fromkeys([bad, *cluster.ids])]
+    if outsider and row.service == "pbft":
+        await cluster.workstation.call(partial(generate, KEYS, [outsider]))
+
+    def start(name, key):
+        if row.service != "pbft":
+            return Program(name, cluster, row, [cluster.address(row.service, id) for id in ids])
+        members = {id: cluster.peer_address(id) for id in ids}
+        settings = GatewaySettings(cluster.client_settings(key).keyring, members)
+        return Program(name, cluster, row, settings)
+
+    connected = start("connected", "c1")
     await asyncio.sleep(PAUSE_S)
     assert not connected.errors, connected.trouble
 
@@ -118,15 +134,17 @@ async def run_cell(row, state, cluster):
     world.note("fault", f"n{bad}: {state}")
     connected.since_s = world.now
     await asyncio.sleep(NEW_AFTER_S)
-    new = Program("new", world, row, addresses)
+    new = start("new", "c2")
     await asyncio.sleep(TIMEOUTS * row.timeout_s)
     visits = record_visits(world, cluster.machine(bad))
-    await asyncio.sleep(WATCHED_S)
+    await asyncio.sleep(row.watched_s)
 
     for each in connected, new:
         print(f" {each.name}: {each.settled_after_s():.1f} s, {each.errors} errors;", end="")
     for each in connected, new:
         assert each.settled_after_s() <= TIMEOUTS * row.timeout_s, each.trouble
+    if row.service == "admin":  # nobody repeats these
+        assert not new.trouble, new.trouble
     assert len(visits) <= row.visits, visits[-1]
 
 
@@ -134,7 +152,9 @@ def cells():
     """Yield all cells; CI runs each state with some rows, and each row in some states."""
     for row_number, row in enumerate(ROWS):
         for number, state in enumerate(STATES, row_number):
-            yield pytest.param(row, state, marks=[pytest.mark.campaign] if number % 5 else [])
+            if ROWS[row].service == "pbft" and state.startswith("stalled"):
+                continue  # a replica has no such state
+            yield pytest.param(row, state, marks=[pytest.mark.campaign] if number % 9 else [])
 
 
 @pytest.mark.slow
@@ -143,8 +163,10 @@ def test_a_client_is_soon_served_again_and_stays_away(row, state, monkeypatch):
     scenario = partial(run_cell, ROWS[row], state)
     # The usual course of a run would wait for the bad member to recover.
     monkeypatch.setattr(simulation, "_main", lambda plan, cluster, *_: scenario(cluster))
-    plan = Plan(0, None, 3, 0, Hardware(), SETTINGS, (), 0)
-    result = simulation.run(load("raft"), plan, scenario)
+    if ROWS[row].service == "pbft":
+        result = run_scenario(scenario, "pbft", 4 + state.startswith("removed"))
+    else:
+        result = run_scenario(scenario, options=RAFT_OPTIONS)
     if result.violation is not None:
         log = "\n".join(map(str, result.log))
         pytest.fail(f"{result.violation.text}\n{log}", pytrace=False)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import requests
 from etcd3gw.exceptions import ConnectionTimeoutError
 from lock_servers import Etcd as EtcdServers
 from lock_servers import ZooKeeper as ZooKeeperServers
@@ -25,7 +26,7 @@ class Member:
     """A member of etcd, as `Etcd3Client` shows it; it answers reads if a quorum follows it."""
 
     def __init__(self, host: str, port: int, protocol: str, timeout: float) -> None:
-        self.session = self
+        self.session, self.base_url = requests.Session(), "http://"
         self.headers: dict[str, str] = {}
         self.term, self.revision, self.followed = 2, 7, True
 

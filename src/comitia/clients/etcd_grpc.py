@@ -27,6 +27,8 @@ _INITIAL_WINDOW_SIZE: Final = 4
 class EtcdGrpcClient(EtcdClient):
     """Takes and returns the same values as `EtcdClient`.  Requests must be below 64 KiB."""
 
+    metadata: tuple[tuple[bytes, bytes], ...] = ()
+    """Further headers of every call."""
     _greeted: Stream | None = None
 
     async def stream(
@@ -86,7 +88,7 @@ class EtcdGrpcClient(EtcdClient):
         self._id += 2
         self._consumed = 0
         headers = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", self._method.path)]
-        headers += [(b"content-type", b"application/grpc"), (b"te", b"trailers")]
+        headers += [(b"content-type", b"application/grpc"), (b"te", b"trailers"), *self.metadata]
         if self.token:
             headers.append((b"token", self.token.encode()))
         if not self._method.many_responses and self._rng.random() < 0.3:

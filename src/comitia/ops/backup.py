@@ -41,7 +41,7 @@ from comitia.ops.byzantine.agreed_status import ReplicaStatuses
 from comitia.ops.byzantine.certificate import Certificate, NotCertified, Signers, check_certificate
 from comitia.ops.byzantine.certified_backup import download_certified
 from comitia.ops.byzantine.trust import Trust
-from comitia.ops.cluster_status import ClusterStatus, cluster_status, node_names
+from comitia.ops.cluster_status import ClusterStatus, cannot_serve, cluster_status, node_names
 from comitia.ops.errors import OperationError
 from comitia.ops.placement import describe_placement
 from comitia.ops.quorum_report import describe_rule
@@ -283,7 +283,7 @@ def _ways_out(cluster: ClusterStatus, without: Collection[str]) -> Iterator[str]
 def _candidates(cluster: ClusterStatus, without: Collection[str]) -> dict[int, str]:
     """Return the HTTP addresses of the nodes to ask for a backup, in order: the most up-to-date
     follower first, then the leader, then those of a version that cannot compare its data.  Nodes
-    that do not have all wanted services intact come last.  Raises BackupFailed.
+    that cannot serve, or do not have all wanted services intact, come last.  Raises BackupFailed.
     """
     found, _, where = cluster
     ordered = sorted(
@@ -298,7 +298,7 @@ def _candidates(cluster: ClusterStatus, without: Collection[str]) -> dict[int, s
             return len(rows[status.node].impaired.difference(without))
         return sum(UNAVAILABLE in each.alarms for each in status.services.values())
 
-    ordered.sort(key=count_impaired)
+    ordered.sort(key=lambda status: (count_impaired(status), cannot_serve(status)))
     return {status.node: where[status.node] for status in ordered}
 
 

@@ -93,10 +93,15 @@ def cluster_status(nodes: tuple[str, ...], only_reads: bool = False) -> ClusterS
         raise ClusterUnreachable(f"no node answers: {error}\n{advice}") from error
 
 
+def cannot_serve(status: NodeStatus) -> bool:
+    """Return whether a command that needs only one node should ask this one last."""
+    return bool(status.outside or status.disk or (status.led and status.leader is None))
+
+
 def service_addresses(nodes: tuple[str, ...], service: str) -> list[str]:
     """Return where the running members serve `service`, given the HTTP addresses `nodes` of some.
 
-    The first of `nodes` that answers comes first.  Raises ClusterUnreachable.
+    The first of `nodes` that can serve comes first.  Raises ClusterUnreachable.
     """
     cluster = cluster_status(nodes)
     if isinstance(cluster.found, ReplicaStatuses) and not cluster.found.members_ask:
@@ -105,7 +110,7 @@ def service_addresses(nodes: tuple[str, ...], service: str) -> list[str]:
             "of --node, give the address of a gateway (comitia gateway)"
         )
     addresses, reasons = [], dict(cluster.failed)
-    for id, status in cluster.found.items():
+    for id, status in sorted(cluster.found.items(), key=lambda each: cannot_serve(each[1])):
         if status.outside is not None:
             reasons[id] = "it is not a member"
         elif service not in status.doors:

@@ -6,20 +6,22 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Literal
 
 import msgspec
 
-from comitia.clients.admin import call
+from comitia.clients.admin import call, status_of
 from comitia.clients.untrusted import printable, sanitized
 from comitia.node.admin.integrity import Integrity, describe
 from comitia.node.admin.service_summary import format_size
 from comitia.node.admin.verification import Verification
 from comitia.node.content_report import ContentReport
+from comitia.node.storage.durable_state import HANGING_WRITE
 from comitia.ops.byzantine.agreed_status import ReplicaStatuses
 from comitia.ops.byzantine.certified_backup import NotCertified, certified_state
 from comitia.ops.cluster_health import assess_health
-from comitia.ops.cluster_status import cluster_status, node_names
+from comitia.ops.cluster_status import cannot_serve, cluster_status, node_names
 from comitia.ops.errors import OperationError
 
 POLL_S = 0.1
@@ -27,6 +29,8 @@ UNREACHABLE_S = 20.0
 """How long a member may refuse connections, as while a repair restarts it."""
 STALLED_S = 120.0
 """How long a check of files may read nothing."""
+HANGING_S = 5.0
+"""The same at a member which reports that its disk hangs."""
 OLD_VERSION = "its version can neither check its files nor compare its data: upgrade it"
 
 Result = Literal["sound", "unverified", "damaged"]
@@ -62,7 +66,7 @@ class MemberCheck:
     def __init__(self, at: str, task: Literal["files", "contents"]) -> None:
         self._at, self._task = at, task
         self._ticket = ""
-        self._heard_s = self._progress_s = time.monotonic()
+        self._heard_s = self._progress_s = self._status_s = time.monotonic()
         self.read_bytes = self.total_bytes = 0
         self.seen: Integrity | None = None
         """The member's latest report."""
@@ -96,6 +100,11 @@ class MemberCheck:
             return answer.integrity
         if now_s > self._progress_s + STALLED_S:
             raise NotVerified(f"it has read nothing for {STALLED_S:.0f} s")
+        if now_s > max(self._progress_s, self._status_s) + HANGING_S:
+            self._status_s = now_s
+            with suppress(OSError):  # the next poll deals with that
+                if HANGING_WRITE in (status_of(self._at).disk or ""):
+                    raise NotVerified("its disk hangs")
         return None
 
 
@@ -133,6 +142,7 @@ def verify_cluster(
         progress("comparing the replicas", 1 / 2)
         findings += [Finding("damaged", (id,), "", text) for id, text in health.faulty.items()]
         return findings + asyncio.run(_compare_replicas(found, where))
+    able = {id: able[id] for id in sorted(able, key=lambda id: cannot_serve(found[id]))}
     findings += _compare(able, members, progress)
     # The members go on repairing meanwhile, which must not hide that something was wrong.
     named = {(id, f.service) for f in findings if f.result == "damaged" for id in f.members}

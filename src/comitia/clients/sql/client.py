@@ -79,6 +79,7 @@ class SqlClient:
         self._functions_sent = True
         self._answer: Callable[[Call], Return] = lambda call: Return(error="no such function")
         self._has_temporaries = False
+        self._full_follower: Channel | None = None  # left as soon as that loses nothing
         self._open = False  # the member has an open transaction for this client
         self._wrote = False  # that transaction may contain a write
         self._begin: str | None = None  # a deferred BEGIN that has not been sent yet
@@ -308,16 +309,21 @@ class SqlClient:
         if (error := response.error) is not None and error.code in (UNAVAILABLE, OUTCOME_UNKNOWN):
             self._discovery.avoid(channel.address)
             raise HranaError(self._disconnect(error.message, error.code == OUTCOME_UNKNOWN))
+        if error and error.code == "SQLITE_FULL" and channel.address and not channel.leader:
+            self._discovery.avoid(channel.address)
+            self._full_follower = channel
         self._open = not response.autocommit
         return response
 
     def _check_channel(self) -> None:
-        """Drop the channel if it belongs to the parent process, or the member has closed it."""
+        """Drop the channel if it belongs to the parent process, is closed, or takes no writes."""
         if self._process != os.getpid():
             self._process = os.getpid()
             self._disconnect("it belongs to the process from which this one was forked")
         elif self._channel is not None and self._channel.broken:
             self._disconnect("the member has closed the connection")
+        elif self._channel is self._full_follower and not (self._open or self._has_temporaries):
+            self._disconnect("the member's disk may be full")
 
     def _disconnect(self, reason: str, unknown: bool = False) -> Error:
         """Close the channel, and return the error for the request or transaction that this ends.

@@ -66,6 +66,8 @@ class RpcCall:
     """Identifies the caller to the state machine: see `comitia.machines.etcd.users`."""
     needs_leader = False
     """Whether the client has asked that the stream end if this member knows no leader."""
+    needs_leader_to_begin = False
+    """The same wish for a call of gRPC with one response, which runs on once it has begun."""
     finished = False
     pending = 0
     """The number of this call's commands that are in flight."""

@@ -21,14 +21,17 @@ from comitia.frontends.etcd.call import RpcCall
 from comitia.frontends.etcd.call_stats import CallStats
 from comitia.frontends.etcd.command_submission import NOT_SENT, status_of
 from comitia.frontends.etcd.credentials import CredentialChecker
+from comitia.frontends.etcd.outages import Outages
 from comitia.frontends.etcd.request_limits import RequestLimits, estimate_response
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import GrpcStatus
 from comitia.machines.etcd.machine import Etcd
 from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.connection import ClientConnection, ListenerAPI
 from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import NotExecuted
 from comitia.system import time
 from comitia.system.http_rules import REQUEST_TIMEOUT_S
 from comitia.system.logging import Logger
@@ -104,6 +107,8 @@ class RequestHandler(Protocol):
 
     `Dispatcher` implements it.
     """
+
+    outages: Outages
 
     def welcome(self) -> None:
         """Notify the handler that a new client has connected."""
@@ -262,7 +267,9 @@ class EtcdConnection(ClientConnection):
             if len(data) < 4 and PREFACE.startswith(data):
                 self._first = data
                 return
-            if self.port.unavailable is not None and data[:4] == PREFACE[:4]:
+            if data[:4] == PREFACE[:4] and (
+                self.port.unavailable is not None or self.handler.outages.rejects(self.address)
+            ):
                 # gRPC reports UNAVAILABLE, and picks another member only if the handshake fails.
                 self.close()
                 return
@@ -362,6 +369,8 @@ class EtcdConnection(ClientConnection):
                 handler.respond(call, outcome)
                 if call.complete and call.method.many_requests and not call.pending:
                     call.end()
+            elif type(outcome) is NotExecuted:
+                self.refuse(call, status_of(outcome, writes))
             else:
                 call.end(status_of(outcome, writes))
         self.pending -= 1
@@ -370,6 +379,16 @@ class EtcdConnection(ClientConnection):
         if self.busy and not self.pending:
             self.busy = False
             asyncio.get_running_loop().call_soon(self.proceed)
+
+    def refuse(self, call: RpcCall, status: GrpcStatus) -> None:
+        """End a `call` that was not executed, and help gRPC on to a member that serves."""
+        outages = self.handler.outages
+        if self._http is not None and self._http.multiplexed:
+            if status == errors.NO_SPACE and outages.only_others_serve:
+                status = NOT_SENT  # clients take a lack of space for that of the whole cluster
+            if outages.note_refusal(self.address):
+                self.dismiss("only the other members serve")
+        call.end(status)
 
     def flush(self) -> None:
         if self._http is not None:

@@ -19,6 +19,7 @@ from comitia.frontends.etcd.http1 import Http1Transport
 from comitia.frontends.etcd.http2 import Http2Transport
 from comitia.frontends.etcd.locks import LockService
 from comitia.frontends.etcd.maintenance import MaintenanceService
+from comitia.frontends.etcd.outages import Outages
 from comitia.frontends.etcd.reads import ReadService, only_reads
 from comitia.frontends.etcd.request_limits import RequestLimits
 from comitia.frontends.etcd.response_writer import ResponseWriter
@@ -88,6 +89,7 @@ class Dispatcher:
         self._header = writer.header
         self.stats = CallStats()
         cluster, sliced_reads = listener.cluster, listener.budget.sliced_reads
+        self.outages = Outages(cluster)
         etcd = MachineClient(backend, machine)
         self._reads = ReadService(etcd, writer, sliced_reads, self._start, self.respond)
         self.watches = WatchService(backend, machine, writer, self.spawn)
@@ -129,6 +131,8 @@ class Dispatcher:
         judged = call.credentials or (self._machine.users.secret and name in _LOGGED)
         if self._listener.unavailable is not None:
             call.end(NOT_SENT)
+        elif call.needs_leader_to_begin and self.outages.is_leaderless:
+            call.client.refuse(call, NOT_SENT if name in _LOGGED else errors.NO_LEADER)
         elif judged and name not in _UNAUTHENTICATED and self._checker.refusal(call.credentials):
             # Keep unauthenticated requests out of the log.  This member may not know the user yet,
             # so it catches up before it refuses.

@@ -80,6 +80,8 @@ def accept(
     if method.many_responses:
         call.needs_leader = headers.get(b"hasleader") == b"true"
         call.urgent = method is RENEWAL
+    elif headers.get(b"hasleader") == b"true":
+        call.needs_leader_to_begin = True
     return call
 
 

@@ -140,6 +140,7 @@ class Http2Transport:
         backend, (writes, within_s) = client.backend, self._plain
         if (
             writes is None
+            or (b"hasleader" in headers and client.handler.outages.is_leaderless)
             or client.common_name
             or backend.guard.protected
             or client.machine.users.secret

@@ -49,6 +49,8 @@ from comitia.system.logging import Logger
 from comitia.system.periodic import aligned_delay
 from comitia.system.posix import fcntl
 
+HANGING_WRITE = "a write has not ended"
+"""Operators' commands recognize a hanging disk by these words in a status."""
 WINDOW = 1024
 """The most turns in flight while a thread syncs.  Reads wait once it is reached, so it covers all
 turns of a busy member during two slow syncs.
@@ -363,7 +365,7 @@ class Storage:
         if self.stuck is None:
             mark("wal.disk-hangs")
             self._write_errno = None
-            self.stuck = f"{self.wal.directory}: a write has not ended for {HANG_TIMEOUT_S:.0f} s"
+            self.stuck = f"{self.wal.directory}: {HANGING_WRITE} for {HANG_TIMEOUT_S:.0f} s"
             self._events.on_writability_change()
 
     def _on_write_done(self, job: IOJob[float]) -> None:
