@@ -12,7 +12,7 @@ import h11
 import msgspec
 
 from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
-from comitia.clients.streams import Stream, Targets, enable_keepalive, open_stream
+from comitia.clients.streams import NO_LOGIN, Login, Stream, Targets, enable_keepalive, open_stream
 from comitia.system.addresses import Address
 from comitia.system.http_authorization import basic_authorization
 
@@ -29,13 +29,10 @@ class HttpClient:
         timeout_s: float = REQUEST_TIMEOUT_S,
         tls: ssl.SSLContext | None = None,
         connect: Callable[[Address], Awaitable[Stream]] | None = None,
-        login: tuple[str, str] = ("", ""),
+        login: Login = NO_LOGIN,
     ) -> None:
-        """`connect` replaces the usual way to open a connection, and `tls` with it.
-
-        `login` is the user and the password for all requests, if any.
-        """
-        self._login = {"Authorization": basic_authorization(*login)} if any(login) else {}
+        """`connect` replaces the usual way to open a connection, and `tls` with it."""
+        self.login = login
         self._connect = connect or partial(open_stream, tls=tls)
         self._targets, self._rng, self._timeout_s = targets, rng, timeout_s
         self._stream: Stream | None = None
@@ -85,7 +82,9 @@ class HttpClient:
 
     def _encode(self, method: str, path: str, body: object, more: Mapping[str, str]) -> bytes:
         data = (body or b"") if isinstance(body, bytes | None) else msgspec.json.encode(body)
-        headers = {"Host": "localhost", "Content-Type": JSON, "Accept": JSON, **self._login, **more}
+        headers = {"Host": "localhost", "Content-Type": JSON, "Accept": JSON, **more}
+        if self.login != NO_LOGIN:
+            headers["Authorization"] = basic_authorization(*self.login)
         if "Transfer-Encoding" not in headers:
             headers["Content-Length"] = str(len(data))
         head = h11.Request(method=method, target=path, headers=[*headers.items()])

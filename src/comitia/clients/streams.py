@@ -13,6 +13,9 @@ from comitia.system.addresses import Address
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Targets = Callable[[], Sequence[Address]]
 """Returns the current addresses of a cluster's servers, which may change during a run."""
+Login = tuple[str, str]
+"""A user and its password."""
+NO_LOGIN: Login = "", ""
 
 KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}
 """Socket options that end a connection 30 s after its peer has vanished.  The second is macOS's."""

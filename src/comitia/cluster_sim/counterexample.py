@@ -42,6 +42,8 @@ class Counterexample:
             yield f"rounds:  {', '.join(each.kind for each in plan.rounds)}{where}"
         if plan.lines is not None:
             yield f"lines:   {plan.lines}"
+        if plan.accounts:
+            yield f"logins:  {', '.join(plan.accounts)}"
         if any(plan.site):
             yield f"site:    {plan.site}"
         if plan.faulty or not plan.rounds:

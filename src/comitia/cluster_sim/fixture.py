@@ -80,7 +80,7 @@ class SimulateCluster:
         for seed in seeds_run:
             plan = draw_plan(seed, common)
             plan = plan._replace(service=service, mix=HISTORIES, settings=settings)
-            plan = plan._replace(thresholds=(), drawn_settings=())
+            plan = plan._replace(thresholds=(), drawn_settings=(), accounts=())
             plan = plan._replace(hardware=replace(plan.hardware, bandwidth_mbit=bandwidth))
             if nodes == 0:
                 plan = plan._replace(nodes=0)

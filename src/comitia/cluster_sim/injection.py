@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from random import Random
 from typing import NamedTuple
 
+from comitia.clients.admin import credentials
 from comitia.clients.redis import RedisConnection
-from comitia.clients.streams import open_stream
 from comitia.cluster_sim.aiming import LOG_SYNC, TEARING, strike_at_event
 from comitia.cluster_sim.bandwidth import BYTES_A_MBIT
 from comitia.cluster_sim.cluster import SimulatedCluster
@@ -314,7 +314,10 @@ class Injection:
     async def slow_reader(self) -> None:
         self._note([self._victim])
         with contextlib.suppress(OSError):  # another fault may break the connection
-            reader, writer = await open_stream(self._cluster.address("redis", self._victim), None)
+            async with asyncio.timeout(10):
+                reader, writer = await credentials.open(
+                    self._cluster.address("redis", self._victim)
+                )
             with contextlib.closing(connection := RedisConnection(reader, writer, 10)):
                 value = bytes(REPLY_BYTES)
                 writer.write(bulk_command([b"ECHO", value]) * UNREAD_REPLIES)

@@ -13,7 +13,6 @@ RARE = {
     "backup.restored",
     "backup.verified",
     "batch.answered-from-snapshot",
-    "credentials.pending-at-start",
     "etcd.long-range",
     "etcd.watch-across-snapshot",
     "hook.damage-found",

@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from comitia.bft.attacks import FALSE_APPROVALS
+from comitia.cluster_sim.accounts import ACCOUNTS, DEFAULT, ETCD_USER
 from comitia.cluster_sim.byzantine import drawing
 from comitia.cluster_sim.cluster import Hardware
 from comitia.cluster_sim.faults import DEPLOYS, FAULTS, THIN_LINES, TROUBLES, ZONE_FAULTS
@@ -70,6 +71,8 @@ MEASURED_SHARE = 0.0
 """The share of the seeds that run `line_script.py`, unless the user has chosen anything."""
 DEPLOYED_SHARE = 0.6
 """The same for the embedded objects that get each of the `DEPLOYS`."""
+PROTECTED_SHARE = 0.75
+"""The share of the seeds with a password, of those with all faults and clients that can log in."""
 LAYOUTS = ("abc", "aabb", "aabc", "aabbc", "aabbc", "aaabc")
 """The zones of n1, n2 and so on."""
 
@@ -169,6 +172,8 @@ class Plan(NamedTuple):
     """Whether the run only records the events of a scenario, as long as faults may begin."""
     lines: LinePlan | None = None
     """With these, `line_script.py` takes the place of a workload."""
+    accounts: tuple[str, ...] = ()
+    """If there are any, the cluster has a password, and its operator changes those of these."""
 
 
 def parse_faults(
@@ -238,6 +243,7 @@ def _draw_unlimited_plan(seed: int, settings: ClusterSettings) -> Plan:
     drawn_apart = *TROUBLES, *LASTING, *DEPLOYS, THIN_LINES
     others = tuple(kind for kind in settings.faults if kind not in drawn_apart)
     plan = _draw_zoned_plan(seed, replace(settings, faults=others), ZONED_SHARE if has_all else 1)
+    plan = _with_accounts(plan) if has_all else plan
     plan = _with_lasting_links(plan, settings, LASTING_SHARE if has_all else 1)
     troubles = [kind for kind in settings.faults if kind in TROUBLES]
     if plan.service == EMBEDDED:
@@ -251,6 +257,19 @@ def _draw_unlimited_plan(seed: int, settings: ClusterSettings) -> Plan:
     (kind,) = rng.choices(troubles, [FAULTS[kind].weight for kind in troubles])
     trouble = _draw_fault(rng, kind, settings.seconds)._replace(at_s=settings.seconds)
     return plan._replace(faults=(*plan.faults, trouble))
+
+
+def _with_accounts(plan: Plan) -> Plan:
+    """Perhaps give the cluster a password, and users of two services."""
+    rng = Random(f"{plan.seed} accounts")
+    can_log_in = plan.service in WORKLOADS and (plan.mix == HISTORIES or plan.service == "locks")
+    if not can_log_in or rng.random() >= PROTECTED_SHARE:
+        return plan
+    # With etcd's own authentication, its workload would need roles.
+    users = [each for each in ACCOUNTS.values() if (each, plan.service) != (ETCD_USER, "etcd")]
+    ports = rng.sample(sorted({each.ports for each in users if each != DEFAULT}), 2)
+    chosen = [rng.choice([each.name for each in users if each.ports == port]) for port in ports]
+    return plan._replace(accounts=(DEFAULT.name, *chosen))
 
 
 def _with_lasting_links(plan: Plan, settings: ClusterSettings, share: float) -> Plan:

@@ -12,7 +12,7 @@ import tempfile
 import traceback
 import warnings
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
@@ -22,7 +22,9 @@ from typing import NoReturn
 
 from comitia.bft.attacks import ATTACKS, Attacker
 from comitia.build_id import build_id
+from comitia.clients.streams import NO_LOGIN
 from comitia.cluster_sim import sqlite_vfs
+from comitia.cluster_sim.accounts import protect
 from comitia.cluster_sim.aiming import hurry_at_marks
 from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
 from comitia.cluster_sim.byzantine.organisations import Consortium
@@ -33,6 +35,7 @@ from comitia.cluster_sim.faults import FaultInjector
 from comitia.cluster_sim.hooks import check_hooks_were_called
 from comitia.cluster_sim.invariants import Monitor, check_replicas, report_violations
 from comitia.cluster_sim.line_script import LineScript
+from comitia.cluster_sim.login_checks import LoginChecks, workload_account
 from comitia.cluster_sim.member_checks import check_engine_results
 from comitia.cluster_sim.network_guard import guard_scenario
 from comitia.cluster_sim.operators.cluster import OperatedCluster
@@ -312,7 +315,7 @@ def _cluster(world: World, protocol: Protocol, plan: Plan) -> SimulatedCluster:
         Path(),
         plan.nodes,
         plan.hardware,
-        plan.settings,
+        plan.settings | (protect() if plan.accounts else {}),
         plan.thresholds,
         plan.drawn_settings,
     )
@@ -337,11 +340,13 @@ def _workload(protocol: Protocol, plan: Plan, cluster: SimulatedCluster) -> Tort
         large_bytes=LARGE_BYTES,
     )
     frontend = SIMULATED_WORKLOADS[plan.service].frontend
+    user = workload_account(frontend)
     workload = TortureWorkload(
         settings,
         cluster.targets(frontend),
         lambda name: [cluster.address(name, id) for id in cluster.ids],
         client_settings=cluster.client_settings if isinstance(cluster, ByzantineCluster) else None,
+        login=(user.name, user.password(0)) if plan.accounts else NO_LOGIN,
     )
     rng, wanted = Random(f"{plan.seed} clients"), plan.clients
     if wanted is None:
@@ -380,7 +385,12 @@ async def _main(
             hurry_at_marks(cluster)
             _slow_down_when_busy(cluster.world, workload)
         asyncio.get_running_loop().call_later(plan.seconds + RELAX_S, cluster.relax)
+    logins = None
+    if plan.accounts and plan.service:
+        logins = LoginChecks(cluster, plan.accounts, SIMULATED_WORKLOADS[plan.service].frontend)
     await _start_all(cluster)
+    if logins is not None:
+        await logins.create_accounts()
     if scenario is not None and plan.rehearses:
         await scenario.rehearse()
         return
@@ -394,7 +404,8 @@ async def _main(
 
     async def script() -> None:
         if scenario is None:
-            await asyncio.gather(injector.run(plan.faults, gate), asyncio.sleep(plan.seconds))
+            async with logins.running(plan.seconds, plan.faults) if logins else nullcontext():
+                await asyncio.gather(injector.run(plan.faults, gate), asyncio.sleep(plan.seconds))
         else:
             faults, injector.triggers = scenario.prepare(), scenario.triggers
             await asyncio.gather(injector.run(faults), scenario.run())

@@ -108,8 +108,8 @@ class CredentialRecovery:
 
     def on_installed(self, slot: Slot) -> None:
         """Search again, because a peer's snapshot of `slot` has replaced the state."""
-        assert self._node is not None
-        if self._entries and slot == self._node.snapshot_slot:  # or a newer one follows at once
+        is_newest = self._node is not None and slot == self._node.snapshot_slot
+        if self._entries and is_newest:  # otherwise the next snapshot follows at once
             self.search_log(slot)
             self._notify()
 

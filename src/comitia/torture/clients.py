@@ -18,6 +18,7 @@ from comitia.clients.errors import (
     UnexpectedReply,
 )
 from comitia.clients.redis import RedisClient
+from comitia.clients.streams import NO_LOGIN
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, REPORT_INTERVAL_MS
 from comitia.system import time
@@ -206,6 +207,8 @@ class ClientPool:
         self.preparations: list[Callable[[], Awaitable[None]]] = []
         """These run before the first client and the first fault, for example to create users."""
         self.nodes = 3
+        self.login = NO_LOGIN
+        """For the clients of `HISTORIES`; those of Redis use `clients.admin.credentials`."""
         self.client_settings: ClientSettings | None = None
         self.members: Members = lambda frontend: ()
         self.seed, self._pause_s, self._findings = seed, pause_s, results

@@ -137,7 +137,7 @@ class FeedClient(WorkloadClient[Documents]):
 
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of the CouchDB workload to `pool`."""
-    connection = partial(Documents, targets)
+    connection = partial(Documents, targets, login=pool.login)
     pool.add(4, RegisterClient, connection)
     pool.add(3, RaceClient, connection, {})
     pool.add(1, CounterClient, connection)
@@ -145,4 +145,4 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     pool.add(1, LargeValueClient, connection, pool.large_bytes)
     if has_icu():  # otherwise members refuse to query views
         for member in each_member(pool, "couchdb"):
-            pool.add(1, ViewClient, partial(CouchClient, targets), member)
+            pool.add(1, ViewClient, partial(CouchClient, targets, login=pool.login), member)

@@ -15,7 +15,7 @@ import msgspec
 from comitia.clients.admin import call
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.request_gate import RequestGate
-from comitia.clients.streams import Targets
+from comitia.clients.streams import NO_LOGIN, Login, Targets
 from comitia.history import Register, check, operations, to_json_lines
 from comitia.node.config import OFF
 from comitia.ops.local_cluster import LocalCluster
@@ -105,6 +105,7 @@ class TortureWorkload:
         *,
         client_settings: ClientSettings | None = None,
         beside: Sequence[str] = (),
+        login: Login = NO_LOGIN,
     ) -> None:
         """Create the test clients for `plan`; `targets()` returns the server addresses they use.
 
@@ -117,7 +118,7 @@ class TortureWorkload:
             plan.seed, plan.pause_ms / 1000, self.results, plan.protocol, plan.large_bytes
         )
         pool.nodes, pool.members = plan.nodes, members or (lambda frontend: targets())
-        pool.client_settings = client_settings
+        pool.client_settings, pool.login = client_settings, login
         for name in (plan.service, *beside):
             module = import_module(SIMULATED_WORKLOADS[name].module_of(plan.mix))
             module.add_clients(pool, targets, self.gate)

@@ -12,7 +12,7 @@ from typing import Any
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.sql.async_client import AsyncSqlClient
-from comitia.clients.streams import Targets
+from comitia.clients.streams import NO_LOGIN, Login, Targets
 from comitia.history import Recorder, isolation, to_json_lines
 from comitia.system import time
 from comitia.system.addresses import Address
@@ -40,8 +40,9 @@ BEGINS = ("BEGIN", "BEGIN", "BEGIN IMMEDIATE")
 class SqlTables:
     """A connection to the workload's tables; it implements `KeyValueAPI` and `CounterAPI`."""
 
-    def __init__(self, targets: Targets, rng: Random) -> None:
-        self._client, self._created = AsyncSqlClient(targets, rng), False
+    def __init__(self, targets: Targets, rng: Random, login: Login = NO_LOGIN) -> None:
+        self.login = login
+        self._client, self._created = AsyncSqlClient(targets, rng, login=login), False
         self.disconnect = self._client.disconnect
 
     async def execute(self, sql: str, *args: Any) -> list[tuple[Any, ...]]:
@@ -186,7 +187,7 @@ class DigestClient(WorkloadClient[SqlTables]):
             self.results.report("equal-rows", f"positions and digests of the members: {found}")
 
     async def _digest(self, address: Address) -> tuple[int, str]:
-        member = AsyncSqlClient(lambda: [address], self.rng)
+        member = AsyncSqlClient(lambda: [address], self.rng, login=self.connection.login)
         try:
             await member.execute("BEGIN")
             ((position,),) = await member.execute("PRAGMA data_version")
@@ -201,7 +202,7 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     history = Recorder(time.monotonic_ns)
 
     def connection(rng: Random) -> SqlTables:
-        return SqlTables(targets, rng)
+        return SqlTables(targets, rng, pool.login)
 
     def check(data: Path) -> Iterator[str]:
         lines = to_json_lines(history.events)
@@ -215,5 +216,5 @@ def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     pool.add(2, CounterClient, connection)
     pool.add(1, LargeValueClient, connection, pool.large_bytes)
     pool.add(1, DigestClient, connection, targets)
-    pool.add(1, seat.SeatClient, partial(seat.connect, targets), targets)
+    pool.add(1, seat.SeatClient, partial(seat.connect, targets, login=pool.login), targets)
     pool.checks.append(check)

@@ -14,7 +14,7 @@ from comitia.clients.errors import (
     RequestRefused,
     UnexpectedReply,
 )
-from comitia.clients.streams import Stream, Targets, open_stream
+from comitia.clients.streams import NO_LOGIN, Login, Stream, Targets, open_stream
 from comitia.wire import hrana
 
 _REFUSALS: Final = frozenset({
@@ -39,9 +39,12 @@ class AsyncSqlClient:
         rng: Random,
         options: hrana.Options | None = None,
         answer: Callable[[hrana.Call], hrana.Return | None] = lambda call: None,
+        login: Login = NO_LOGIN,
     ) -> None:
         """`answer` executes the calls of the functions that the client declares."""
-        self._hello, self._answer = hrana.Hello(options=options or hrana.Options()), answer
+        user, password = self.login = login
+        self._hello = hrana.Hello(user=user, password=password, options=options or hrana.Options())
+        self._answer = answer
         self.autocommit = True
         """Whether the last response has left no transaction open."""
         self._targets, self._rng = targets, rng

@@ -51,7 +51,7 @@ class ViewClient(WorkloadClient[CouchClient]):
         member: Targets,
     ) -> None:
         super().__init__(connection, results, number, rng)
-        self._member = CouchClient(member, rng)
+        self._member = CouchClient(member, rng, login=connection.login)
         self._designs: list[dict[str, Any]] = [MANGO]
         if has_javascript() and seams.simulator is None:  # a sandbox is a real process
             self._designs.append(JAVASCRIPT)

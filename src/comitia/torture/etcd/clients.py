@@ -25,6 +25,7 @@ from comitia.clients.etcd import EtcdClient, EtcdErrorReply
 from comitia.clients.etcd_grpc import EtcdGrpcClient
 from comitia.clients.request_gate import RequestGate
 from comitia.clients.streams import Targets
+from comitia.frontends.etcd.credentials import password_token
 from comitia.system import time
 from comitia.torture.clients import (
     ClientPool,
@@ -368,7 +369,8 @@ def add_clients(
             yield from (f"revisions: {text}" for text in find_violations(each))
 
     def connection(rng: Random) -> EtcdClient:
-        return rng.choice((EtcdClient, EtcdGrpcClient))(targets, rng, gate)
+        token = password_token(*pool.login).decode() if any(pool.login) else ""
+        return rng.choice((EtcdClient, EtcdGrpcClient))(targets, rng, gate, token=token)
 
     def lock_session(rng: Random) -> EtcdLockSession:
         return EtcdLockSession(connection(rng), connection(rng))

@@ -10,7 +10,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from comitia.clients.sql.async_client import AsyncSqlClient
-from comitia.clients.streams import Targets
+from comitia.clients.streams import NO_LOGIN, Login, Targets
 from comitia.torture.clients import WorkloadClient, WorkloadResults, all_of
 from comitia.wire.hrana import Options
 
@@ -31,9 +31,9 @@ class Observation(NamedTuple):
     """That of the last change that had begun when it ended."""
 
 
-def connect(members: Targets, rng: Random) -> AsyncSqlClient:
+def connect(members: Targets, rng: Random, login: Login = NO_LOGIN) -> AsyncSqlClient:
     """Return the connection of a `SeatClient`."""
-    return AsyncSqlClient(members, rng, _DATABASE)
+    return AsyncSqlClient(members, rng, _DATABASE, login=login)
 
 
 class SeatClient(WorkloadClient[AsyncSqlClient]):
@@ -55,7 +55,9 @@ class SeatClient(WorkloadClient[AsyncSqlClient]):
 
     async def step(self) -> None:
         member = self.rng.choice(self._members())
-        writer, reader = (connect(lambda: [member], self.rng) for _ in range(2))
+        writer, reader = (
+            connect(lambda: [member], self.rng, self.connection.login) for _ in range(2)
+        )
         try:
             await writer.execute(_SCHEMA)
             for _ in range(ROUNDS):

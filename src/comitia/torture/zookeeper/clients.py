@@ -169,14 +169,16 @@ class ZooKeeperLockSession:
 def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
     """Add the clients of the ZooKeeper workload to `pool`."""
 
-    def session(rng: Random) -> ZooKeeperClient:
-        return ZooKeeperClient(targets, LONG_TIMEOUT_S, rng, gate)
+    def session(rng: Random, timeout_s: float = LONG_TIMEOUT_S) -> ZooKeeperClient:
+        client = ZooKeeperClient(targets, timeout_s, rng, gate)
+        client.credential = ":".join(pool.login).encode() if any(pool.login) else b""
+        return client
 
     def nodes(rng: Random) -> ZooKeeperKeys:
         return ZooKeeperKeys(session(rng))
 
     def queueing(rng: Random) -> ZooKeeperLockSession:
-        return ZooKeeperLockSession(ZooKeeperClient(targets, TTL_S, rng, gate))
+        return ZooKeeperLockSession(session(rng, TTL_S))
 
     pool.add(4, RegisterClient, nodes)
     pool.add(3, CounterClient, nodes)
