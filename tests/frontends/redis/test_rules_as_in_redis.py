@@ -23,6 +23,8 @@ def intended_difference(server, rules, words, here, there):
         return "both refuse, but CLUSTER has no subcommand here that the message could name"
     if words[-3:] == [b"STOREDIST", b"store", b"asc"] and OK not in (here, there):
         return "both refuse, but Redis takes the key `store` for an option, and names another key"
+    if words[0] == b"HGETEX" and server == "valkey" and "%R~" in rules and here != OK:
+        return "HGETEX can change deadlines, so it needs the right to write, as in Redis"
     return None
 
 

@@ -389,7 +389,8 @@ class Redis:
 
     def renews(self, command: Sequence[bytes]) -> bool:
         """Return whether `command` only renews a lock session; such commands get priority."""
-        return tuple(without_restrictions(command)[:2]) == (b"COORDINATION.DO", b"RENEW")
+        words = command[2:4] if command[0] == b"AS" else command[:2]
+        return tuple(words) == (b"COORDINATION.DO", b"RENEW")
 
     credential_words: ClassVar[tuple[bytes, ...]] = (b"USER",)
 

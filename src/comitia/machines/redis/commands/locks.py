@@ -44,7 +44,8 @@ def do(db: Keyspace, args: Args) -> Reply:
     """
     databases = db.databases
     locks, cluster, caller = databases.coordination, databases.cluster, databases.caller
-    if cluster.level < ACL_LEVEL or not locks.timed:  # under PBFT, sessions belong to keys
+    is_unchecked = caller is None and args[1].upper() != b"OPEN"
+    if is_unchecked or cluster.level < ACL_LEVEL or not locks.timed:  # PBFT has its own owners
         return locks.apply([args[1:]], cluster.time_ms, databases.origin)[0]
     return locks.apply_as(None if caller is None else caller.name, args[1:], cluster.time_ms)
 
