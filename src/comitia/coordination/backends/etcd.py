@@ -184,7 +184,8 @@ def _client(server: Endpoint, timeout_s: float) -> Etcd3Client:
     pool_options = adapter.poolmanager.connection_pool_kw
     pool_options["maxsize"] = MAX_IN_FLIGHT + 1  # one more for renewals
     if server.authority == SYSTEM:  # by itself, requests knows only the authorities of certifi
-        pool_options["ssl_context"] = server._replace(certificate=None).tls_context()
+        context = pool_options["ssl_context"] = server._replace(certificate=None).tls_context()
+        context.check_hostname = False  # urllib3 then checks it; version 1 needs that for an IP
     return client
 
 
