@@ -224,7 +224,8 @@ def test_a_returning_replica_gets_what_it_missed_about_once(authenticator, nodes
     check(catch_up, authenticator, nodes)
 
 
-@pytest.mark.parametrize("nodes", [4, pytest.param(7, marks=pytest.mark.campaign)])
+@pytest.mark.campaign
+@pytest.mark.parametrize("nodes", [4, 7])
 def test_a_download_keeps_a_source_that_delivers(nodes):
     check(download, "macs", nodes, most_bytes=(11 + 2 * (nodes // 3)) * MB)
 

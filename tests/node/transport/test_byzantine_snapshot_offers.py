@@ -21,6 +21,7 @@ from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.snapshot_transfer import (
     Chunk,
     Offer,
+    Progress,
     SnapshotTransfers,
     _decode_chunk,
     _encode,
@@ -190,6 +191,29 @@ def test_a_liar_that_keeps_offering_the_same_snapshot_interrupts_no_download(
 
     asyncio.run(play())
     assert arrived == [(2, True)]
+
+
+def test_a_repeated_offer_repeats_pieces_only_if_they_were_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.STALLED_S", 0)
+
+    async def play() -> None:
+        network = network_in(tmp_path, [])
+        sender, receiver = network.members[3], Mock()
+        network.members[1].on_frame = receiver
+        sender.send(1, b"state", 7)
+        await until(lambda: receiver.called)
+        snapshot, counts = sender._outgoing[1].snapshot, []
+        for pieces in (0, 1, 1):
+            sender.send(1, b"state", 7)
+            sender.on_frame(1, frames.PROGRESS, _encode(Progress(snapshot, pieces * PIECE_BYTES)))
+            counts.append(network.sent[3].count(PIECE_BYTES))
+        assert counts == [1, 1, 2]
+        for each in network.members.values():
+            await each.close()
+
+    asyncio.run(play())
 
 
 def test_a_snapshot_that_could_not_be_read_is_sent_when_it_can(

@@ -208,7 +208,7 @@ def test_a_new_view_with_large_batches_has_the_time_to_arrive() -> None:
     for id in (2, 3, 4):
         cluster.fire(id, "view-change", settle=False)
     cluster.deliver(*cluster.lose(ViewChange))
-    patience = 2 * cluster.nodes[3].options.view_change_timeout_ms + 3 * 1000
+    patience = 2 * (cluster.nodes[3].options.view_change_timeout_ms + 3 * 1000)
     assert cluster.timers[3]["view-change"] == (patience, patience)
     assert len(cluster.lose(NewView)) == 3
     copies = 0

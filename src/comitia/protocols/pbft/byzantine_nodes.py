@@ -26,6 +26,7 @@ from comitia.protocols.pbft.messages import (
     Checkpoint,
     ClientRequest,
     Commit,
+    CommittedDigests,
     Exhibit,
     NewView,
     Prepare,
@@ -485,6 +486,8 @@ def misstate(liar: Liar, to: NodeId, message: Message) -> Messages:
                 tuple(replace(c, batch=liar.conflicting_batch(c.batch)) for c in message.committed)
             ),
         )
+    if isinstance(message, CommittedDigests):
+        return (replace(message, digests=message.digests[::-1]),)
     if isinstance(message, Saved | Attestation):
         return (liar.signed(replace(message, digest=digest(liar.seed))),)
     if isinstance(message, State):

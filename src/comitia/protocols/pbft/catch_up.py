@@ -28,7 +28,7 @@ from comitia.protocols.pbft.messages import (
 )
 from comitia.protocols.pbft.padding import all_unpadded
 from comitia.protocols.pbft.section import Section
-from comitia.protocols.pbft.state import MAX_RESEND_TICKS
+from comitia.protocols.pbft.state import MAX_RESEND_TICKS, SentBatches
 
 SOURCE_TICKS = 30
 """How many ticks a replica asks the same member for batches or a snapshot before the next."""
@@ -156,24 +156,23 @@ class BatchSupply(Section):
         if not is_whole and not self.by_macs:
             return
         # A replica must catch up faster than the log grows, so only repetitions cost budget.
-        sent, due_tick = self.sent_sequences.get((src, is_whole), (0, 0))
-        is_repeated = first <= sent
-        if is_repeated and not self.has_budget(src, CatchUp):
+        sent = self.sent_batches.get((src, is_whole), SentBatches())
+        if first <= sent.highest and not self.has_budget(src, CatchUp):
             return
         if not is_short:
-            if is_repeated and self.ticks < due_tick:
+            is_on_its_way = sent.first <= first <= sent.last
+            if is_on_its_way and (goes_on or self.ticks < sent.due_tick):
                 return
+            # The transport recognises a repetition only if it ends with the same batch.
+            end = sent.last if is_on_its_way else message.executed + MAX_REPORTS_AHEAD
+            log = log.cut_after(min(end, log.last))
             last, size = log.fitting(first, certificate_bytes, self.sending_bytes)
-            last = min(last, message.executed + MAX_REPORTS_AHEAD)
-            if is_repeated:
-                if goes_on and self.transfer_ticks(size):
-                    return  # it has got the first of them from elsewhere
-                last = min(last, sent)  # the transport recognises only an equal message
         batches = log.slice(first, last)
-        repeated = batches[: max(sent + 1 - first, 0)]
-        due_tick = self.ticks + min(2 * self.transfer_ticks(size), MAX_RESEND_TICKS)
-        self.sent_sequences = self.sent_sequences.set((src, is_whole), (max(sent, last), due_tick))
+        repeated = batches[: max(sent.highest + 1 - first, 0)]
         self.spend(src, CatchUp, sum(batch_bytes(each.batch) for each in repeated))
+        due_tick = self.ticks + min(2 * self.transfer_ticks(size), MAX_RESEND_TICKS)
+        sent = SentBatches(first, last, due_tick, max(sent.highest, last))
+        self.sent_batches = self.sent_batches.set((src, is_whole), sent)
         if is_whole:
             plain = (replace(each, commits=all_unpadded(each.commits)) for each in batches)
             out.send(src, CatchUp(tuple(plain)))

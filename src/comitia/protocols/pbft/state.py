@@ -109,6 +109,17 @@ another client.
 """
 
 
+class SentBatches(Record):
+    """The sequence numbers in the last message that a lagging replica was sent."""
+
+    first: int = 0
+    last: int = 0
+    due_tick: int = 0
+    """When that message may be repeated."""
+    highest: int = 0
+    """The highest sequence number in any such message."""
+
+
 def permit_all(client: NodeId, operation: bytes) -> bool:
     """Permit every client every operation."""
     return True
@@ -380,8 +391,8 @@ class State(Replica):
         # When each replica last reported its progress, and what it had executed by then.
         self.progress_reports: Map[NodeId, tuple[int, int]] = Map()
         self.entered_tick = 0  # the tick at which this view began
-        # By replica, for batches (True) and digests: the highest sent, and when to repeat them.
-        self.sent_sequences: Map[tuple[NodeId, bool], tuple[int, int]] = Map()
+        # by replica: whole batches (True), and their digests
+        self.sent_batches: Map[tuple[NodeId, bool], SentBatches] = Map()
         self.supplier = self.last_supplier = id  # see `catch_up.py`
         self.supplier_tick = 0  # when its turn began
         self.unsupplied_ticks = self.failed_suppliers = 0  # since the last progress

@@ -1,0 +1,185 @@
+"""Large messages get time to arrive and travel once, and liars cannot abuse either rule."""
+
+from __future__ import annotations
+
+import pytest
+from mutants_by_rule import dies_by
+from test_pbft_rules import replica
+from test_pbft_sizes import FRAME, LIMITS, World, change_view, large_proofs, prepare_only_at
+
+from comitia.kernel import Log, Map
+from comitia.kernel.limits import MAX_MESSAGE_BYTES
+from comitia.protocols.pbft import PbftReplica
+from comitia.protocols.pbft import messages as m
+from comitia.protocols.pbft.catch_up import INSTALL_TICKS
+from comitia.protocols.pbft.lost_disk_recovery import MIN_VIEW_TICKS
+from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX
+from comitia.protocols.pbft.transfer_times import ALIVE_TICKS
+from comitia.sim.mutants import edited
+
+pytestmark = pytest.mark.heavy
+
+MB = 1_000_000
+LONG = "x" * 2 * m.LONG_BYTES
+
+
+def waiting_at_n2(client=-1, prefix=b""):
+    world = World(frame=MAX_MESSAGE_BYTES, members_ask=False)
+    world.tick()
+    request = replica(client).signed(m.ClientRequest(client, 1, prefix + bytes(MB)))
+    world.deliver((client, 2, request))
+    assert world.nodes[2].waiting
+    return world
+
+
+def extensions(world):
+    """Return how often n2 extends its timer before it leaves its view."""
+    for count in range(100):
+        world.fire(2, "view-change", settle=False)
+        if not world.nodes[2].entered:
+            return count
+    return None
+
+
+def test_the_whole_timeout_doubles():
+    node = replica(2)
+    first_ms, _ = node.view_change_timeout(MB)
+    node.consecutive_view_changes = 3
+    assert node.view_change_timeout(MB) == (8 * first_ms, 8 * first_ms)
+
+
+def test_only_a_running_primary_gets_time_for_the_copies_of_a_request():
+    assert extensions(waiting_at_n2()) == 30
+    world = waiting_at_n2()
+    world.nodes[2].ticks += ALIVE_TICKS + 1
+    assert extensions(world) == 0
+
+
+def test_a_primary_gains_no_time_by_its_own_requests_or_by_trickling():
+    world = waiting_at_n2(1, MEMBERSHIP_PREFIX)
+    world.ports[2].is_arriving = lambda src: src == 1
+    world.fire(2, "status", settle=False)
+    assert extensions(world) == 0
+
+
+def test_the_extension_shrinks_again_on_a_fast_line():
+    world = World(frame=MAX_MESSAGE_BYTES)
+    world.nodes[3].line_doublings = 2
+    for value, doublings in (("short", 2), ("x" * (MB // 10), 1), ("y" * (MB // 10), 0)):
+        world.propose(2, value)
+        assert world.nodes[3].line_doublings == doublings
+
+
+def test_a_liar_that_claims_a_lost_disk_interrupts_no_transfer():
+    world = waiting_at_n2()
+    world.fire(2, "view-change", settle=False)
+    world.nodes[2].ticks += MIN_VIEW_TICKS
+    world.deliver((4, 2, m.Status(0, False, 0, 0, True, 1, forgotten=True)))
+    assert world.nodes[2].entered
+
+
+def test_a_liar_that_claims_the_first_release_gets_no_batches_once_that_is_refused():
+    world = World(older=(4,))
+    for node in world.nodes.values():
+        node.excludes_first_release = lambda: True
+    world.tick()
+    world.propose(1, LONG)
+    change_view(world, 1, 2, 3)
+    assert all(map(m.omitted_digests, world.all_sent(m.AnyViewChange)))
+
+
+def test_a_batch_is_fetched_from_one_replica_while_it_arrives():
+    world = World(frame=MAX_MESSAGE_BYTES)
+    world.tick()
+    for id in (1, 2, 3):
+        prepare_only_at(world, id, large_proofs(1))
+    world.cut |= {(4, 2)}
+    world.ports[4].is_arriving = lambda src: src == 2
+    for id in (1, 2, 3):
+        world.step(id, lambda out, id=id: world.nodes[id].start_view_change(1, out))
+    for _ in range(6):
+        world.tick()
+    assert len(world.all_sent(m.FetchBatch)) == 1
+    world.ports[4].is_arriving = lambda src: False
+    for _ in range(4):
+        world.tick()
+    assert world.nodes[4].leader == 2
+
+
+def test_with_macs_the_supplier_s_batch_needs_an_equal_digest_of_another_member():
+    source, world = World(authenticator="macs"), World(authenticator="macs")
+    source.propose(1, LONG)
+    (committed,) = (*source.nodes[1].archive, *source.nodes[1].unwritten)
+    world.nodes[4].supplier, true = 1, m.CommittedDigests(1, m.digest(committed.batch))
+    world.promises.clear()  # the batch was proposed in the other world
+    world.deliver((1, 4, m.CatchUp((committed,))), (1, 4, true), (9, 4, true))
+    world.deliver((2, 4, m.CommittedDigests(1, bytes(32))))
+    assert not world.values(4)
+    world.deliver((3, 4, true))
+    assert world.values(4) == [LONG]
+
+
+def test_with_macs_a_long_batch_that_only_the_primary_reports_is_proposed_again():
+    world = World(authenticator="macs")
+    world.isolate(4)
+    world.propose(1, LONG)
+    world.crash(3)
+    world.heal()
+    world.nodes[2].send_executed = lambda *arguments: None
+    for _ in range(12):
+        world.tick()
+    assert world.values(4) == [LONG]
+
+
+def test_the_batches_kept_for_a_download_have_a_bound_and_an_end():
+    world, (proof,) = World(), large_proofs(1)
+    node = world.nodes[1]
+    node.archive = Log([m.Committed(proof.batch, ())] * 30, 5)
+    node.downloaders, node.progress_reports = Map({4: 4}), Map({4: (0, 0)})
+    node.retain_until(30)
+    node.release_retained()
+    assert len(node.retained) == FRAME // LIMITS.batch_bytes
+    node.ticks += INSTALL_TICKS + 1
+    node.release_retained()
+    assert not node.retained
+
+
+R = PbftReplica
+CASES = [
+    (
+        edited(
+            "only the constant part of the timeout doubles",
+            R.view_change_timeout,
+            "weight //",
+            "(weight >> doublings) //",
+        ),
+        test_the_whole_timeout_doubles,
+    ),
+    (
+        edited("a dead primary gets an extension", R.is_alive, "<= ALIVE_TICKS", ">= 0"),
+        test_only_a_running_primary_gets_time_for_the_copies_of_a_request,
+    ),
+    (
+        edited("a primary's requests extend its time", R.awaited_bytes, "client < 0", "True"),
+        test_a_primary_gains_no_time_by_its_own_requests_or_by_trickling,
+    ),
+    (
+        edited(
+            "a rejoining replica interrupts a transfer", R.awaits_transfer, "is_late and", "0 and"
+        ),
+        test_a_liar_that_claims_a_lost_disk_interrupts_no_transfer,
+    ),
+    (
+        edited("every holder is asked for a batch", R.fetch, "attempts and", "0 and"),
+        test_a_batch_is_fetched_from_one_replica_while_it_arrives,
+    ),
+    (
+        edited("any digest confirms a batch", R.execute_if_reported, " == batch_digest", ""),
+        test_with_macs_the_supplier_s_batch_needs_an_equal_digest_of_another_member,
+    ),
+]
+
+
+@pytest.mark.parametrize(("mutant", "rule"), CASES, ids=[str(each) for each, _ in CASES])
+def test_a_rule_s_own_test_kills_its_mutant(mutant, rule, monkeypatch):
+    dies_by(rule, R, mutant, monkeypatch)
