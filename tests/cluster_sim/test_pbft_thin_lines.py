@@ -167,7 +167,7 @@ async def download(cluster, lie=None, writes=False, limit_s=13.0, most_bytes=13 
     assert len(logged(cluster, "snapshot received")) == 1 and received < most_bytes
     assert not any(each.done() for each in tasks)
     nodes = [host.node for host in cluster.hosts().values()]
-    await seconds_until(lambda: not any(node.retained for node in nodes), 2)
+    await seconds_until(lambda: not any(node.retained for node in nodes), 5)
 
 
 slower_line = partial(large_writes, size=300 * KB, mbit=2, count=4, limit_s=15, views=2)

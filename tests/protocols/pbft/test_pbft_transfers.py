@@ -135,7 +135,7 @@ def test_the_batches_kept_for_a_download_have_a_bound_and_an_end():
     world, (proof,) = World(), large_proofs(1)
     node = world.nodes[1]
     node.archive = Log([m.Committed(proof.batch, ())] * 30, 5)
-    node.downloaders, node.progress_reports = Map({4: 4}), Map({4: (0, 0)})
+    node.downloaders, node.progress_reports = Map({4: (4, 0)}), Map({4: (0, 0)})
     node.retain_until(30)
     node.release_retained()
     assert len(node.retained) == FRAME // LIMITS.batch_bytes
@@ -144,8 +144,32 @@ def test_the_batches_kept_for_a_download_have_a_bound_and_an_end():
     assert not node.retained
 
 
+def test_a_replica_that_restarts_to_load_a_snapshot_gets_batches_unless_it_needs_a_repair():
+    world = World()
+    node = world.nodes[1]
+    node.archive = Log([m.Committed((), ())], 5)
+    for executed in (0, 4):
+        world.deliver((4, 1, m.Status(0, True, 0, executed, not executed, 2, supplier=1)))
+        node.release_retained()
+    node.retain_until(5)
+    node.archive = Log((), 6)
+    for awaits_repair in (True, False):
+        status = m.Status(0, True, 0, 4, True, 2, supplier=1, awaits_repair=awaits_repair)
+        world.deliver((4, 1, status))
+        assert bool(world.lose(m.CatchUp)) != awaits_repair
+
+
 R = PbftReplica
 CASES = [
+    (
+        edited(
+            "a download ends before the restart",
+            R.release_retained,
+            "tick - lag_tick > SOURCE_TICKS",
+            "executed + 1 >= self.archive.first",
+        ),
+        test_a_replica_that_restarts_to_load_a_snapshot_gets_batches_unless_it_needs_a_repair,
+    ),
     (
         edited(
             "only the constant part of the timeout doubles",

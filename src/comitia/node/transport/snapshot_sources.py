@@ -11,9 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from comitia.kernel import NodeId, Slot
-from comitia.node.storage.merkle import PIECE_BYTES
 
-TRIAL_BYTES = 4 * PIECE_BYTES
+TRIAL_BYTES = 512 << 10
 WINNING_FACTOR = 1.5
 """A trial must be this many times as fast as the download has been."""
 MIN_PAUSE_S, MAX_PAUSE_S, PAUSE_FACTOR = 5.0, 120.0, 30

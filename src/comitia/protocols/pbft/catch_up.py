@@ -135,13 +135,16 @@ class BatchSupply(Section):
     def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
         first = message.executed + 1
         self.write_archive()
-        is_retained = self.downloaders.get(src, first) < first <= self.retained.last
+        downloaded, _ = self.downloaders.get(src, (first, 0))
+        # A repair needs a snapshot, and version 1.1.0 does not say whether it awaits one.
+        takes_batches = message.supplier != ALL_SUPPLY and not message.awaits_repair
+        is_retained = takes_batches and downloaded < first <= self.retained.last
         log = self.retained if is_retained else self.archive
         if log.first <= first <= log.last:
             self.send_batches(src, message, log, goes_on, out)
         elif first < log.first:
             if src not in self.downloaders:
-                self.downloaders = self.downloaders.set(src, self.archive.first - 1)
+                self.downloaders = self.downloaders.set(src, (self.archive.first - 1, self.ticks))
             if message.source == self.id and self.proof:
                 out.send_snapshot(src, State(self.saved, self.proof, self.content))
 
@@ -194,9 +197,13 @@ class BatchSupply(Section):
         self.retained = log.cut_before(oldest)
 
     def release_retained(self) -> None:
-        for id in tuple(self.downloaders):
+        for id, (downloaded, lag_tick) in tuple(self.downloaders.items()):
             tick, executed = self.progress_reports[id]
-            if executed + 1 >= self.archive.first or self.ticks - tick > INSTALL_TICKS:
+            if executed + 1 < self.archive.first:
+                lag_tick = tick
+                self.downloaders = self.downloaders.set(id, (downloaded, lag_tick))
+            # A replica reports a large snapshot as executed, and then restarts to load it.
+            if tick - lag_tick > SOURCE_TICKS or self.ticks - tick > INSTALL_TICKS:
                 self.downloaders = self.downloaders.delete(id)
         if self.retained and not self.downloaders:
             self.retained = Log()

@@ -470,6 +470,8 @@ class Status(Message):
     """The replica that may send it long batches (`catch_up.py`); the sender itself for none."""
     long_requests: tuple[Key, ...] = ()
     """Long requests that the sender has, so that nobody sends them again."""
+    awaits_repair: bool = False
+    """Whether the sender executes nothing until it has a snapshot (`audits.py`)."""
 
 
 class CatchUp(Message):

@@ -105,6 +105,7 @@ class CatchingUp(Section):
             takes_digests=True,
             supplier=self.supplier,
             long_requests=self.long_request_report(),
+            awaits_repair=self.awaits_repair,
         )
 
     def long_request_report(self) -> tuple[Key, ...]:
