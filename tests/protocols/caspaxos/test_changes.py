@@ -142,3 +142,13 @@ def test_r_ballot_reuse_an_accept_without_an_answer_never_lends_its_ballot_to_an
     assert states_of_a_ballot(CasPaxos) == 1
     with pytest.raises(AssertionError, match="two states in one ballot"):
         states_of_a_ballot(ReusesItsBallot)
+
+
+@pytest.mark.parametrize(("size", "factors"), [(100, [1] * 5), (100_000, [1, 2, 4, 8, 8])])
+def test_the_timeout_of_a_round_grows_only_for_a_large_value(size: int, factors: list[int]) -> None:
+    story = Story((1, 2, 3))
+    story.change(1, b"=" + bytes(size))
+    for factor in factors:
+        story.run(lambda src, to, message: isinstance(message, Accept) and to != 1)
+        assert story.timers[1, "retry k"][0] == factor * story.nodes[1].retry_ms[0]
+        story.ring(1, "retry k")

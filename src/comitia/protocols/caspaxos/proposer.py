@@ -8,6 +8,7 @@ round.  The proposer applies a batch in order, and the acceptors store only the 
 from __future__ import annotations
 
 from comitia.kernel import ZERO, Ballot, NodeId, Out, Request, Table, Timer, received, replace
+from comitia.protocols.caspaxos.acceptor import FRESH
 from comitia.protocols.caspaxos.messages import (
     Accept,
     Accepted,
@@ -31,6 +32,8 @@ from comitia.protocols.caspaxos.section import Section
 from comitia.protocols.caspaxos.state import CONFIGURATION_KEY, Cached
 
 BACKOFF_DOUBLINGS = 6
+PROMPT_BYTES = 16 << 10
+"""The timeout of a round can double once for a value of this size, twice for double that, etc."""
 
 
 class Proposer(Section):
@@ -102,7 +105,20 @@ class Proposer(Section):
         )
         self.operations = self.operations.set(key, operation)
         out.broadcast(self.system, Prepare(key, ballot, self.age))
-        out.set_timer(_timer(key), after=self.retry_ms)
+        out.set_timer(_timer(key), after=self.retry_after_ms(key, operation))
+
+    def retry_after_ms(self, key: Key, operation: Operation) -> tuple[int, int]:
+        """Return the timeout of a phase, which for a large value doubles with each try.
+
+        A retry has a new ballot, so it is no copy that a host could suppress.  It voids the answers
+        in flight, and with a fixed timeout no round would ever end on a slow line.
+        """
+        if not operation.tries:
+            return self.retry_ms
+        stored = self.registers.get(key, FRESH).state
+        size = max(len(operation.state.value or b""), len(stored.value or b""))
+        doublings = min(operation.tries - 1, (size // PROMPT_BYTES).bit_length(), BACKOFF_DOUBLINGS)
+        return self.retry_ms[0] << doublings, self.retry_ms[1] << doublings
 
     def on_retry(self, key: Key, out: Out) -> None:
         """Retry the operation on `key`: no quorum has answered in time, or the backoff after a
@@ -173,7 +189,7 @@ class Proposer(Section):
         )
         self.operations = self.operations.set(key, operation)
         out.broadcast(self.system, Accept(key, ballot, state, following, self.age))
-        out.set_timer(_timer(key), after=self.retry_ms)
+        out.set_timer(_timer(key), after=self.retry_after_ms(key, operation))
 
     def apply(
         self, batch: tuple[Request, ...], value: bytes | None
