@@ -300,5 +300,5 @@ MESSAGES = (
 def repetition_key(message: Message) -> Hashable:
     """Return what the answers to a repeated SyncPoint share, while the history grows."""
     if isinstance(message, (Diff, Proposal)):
-        return type(message), message.epoch, message.base
+        return type(message).__name__, message.epoch, message.base
     return None
