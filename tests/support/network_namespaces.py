@@ -6,12 +6,19 @@ import contextlib
 import shutil
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 from forked_starts import OWN_NETWORK, join_network
 
 NO_NAMESPACES = "no processes can be set apart here, each with a network"
 _SWITCH = 0
+
+
+class Traffic(NamedTuple):
+    received: int
+    sent: int
 
 
 class Network:
@@ -56,6 +63,18 @@ class Network:
     def plug(self, machine: int, connected: bool) -> None:
         """Connect `machine` to the switch, or pull its cable."""
         self._run(_SWITCH, f"ip link set port{machine} {'up' if connected else 'down'}")
+
+    def limit(self, machine: int, mbit: float) -> None:
+        """Limit the cable of `machine` in both directions, with queues of 100 ms."""
+        bucket = f"root tbf rate {mbit}mbit burst {max(3200, round(mbit * 500))} latency 100ms"
+        self._run(machine, f"tc qdisc replace dev eth0 {bucket}")
+        self._run(_SWITCH, f"tc qdisc replace dev port{machine} {bucket}")
+
+    def traffic(self, machine: int) -> Traffic:
+        """Return the bytes that have passed the cable of `machine`."""
+        table = Path(f"/proc/{self._holders[machine]}/net/dev").read_text()
+        counters = table.partition("eth0:")[2].split()
+        return Traffic(int(counters[0]), int(counters[8]))
 
     def set_address(self, machine: int, address: str) -> None:
         """Give `machine` another address in 10.0.0.0/24."""
