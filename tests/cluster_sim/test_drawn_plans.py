@@ -141,6 +141,7 @@ def test_some_ordinary_seeds_have_operators_unless_the_user_has_chosen_otherwise
 
 def test_a_shared_trouble_leaves_the_other_faults_of_its_seed_alone(monkeypatch):
     monkeypatch.setattr("comitia.cluster_sim.plan.OPERATED_SHARE", 0)
+    monkeypatch.setattr("comitia.cluster_sim.plan.MEASURED_SHARE", 0)
     plans = [draw_plan(seed, ClusterSettings()) for seed in range(30)]
     monkeypatch.setattr("comitia.cluster_sim.plan.TROUBLED_SHARE", 1)
     for seed, plan in enumerate(plans):

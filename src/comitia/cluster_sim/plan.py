@@ -65,9 +65,9 @@ OPERATED_SHARE = 0.1
 """The same for the seeds with operators, unless the user has chosen a service, a size or a time."""
 LASTING_SHARE = 0.05
 """The same for the seeds with a lasting cut or with distance."""
-THIN_SHARE = 0.0
+THIN_SHARE = 0.15
 """The same for the seeds with the fault `thin-lines`."""
-MEASURED_SHARE = 0.0
+MEASURED_SHARE = 0.05
 """The share of the seeds that run `line_script.py`, unless the user has chosen anything."""
 DEPLOYED_SHARE = 0.6
 """The same for the embedded objects that get each of the `DEPLOYS`."""
