@@ -5,10 +5,8 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
-from comitia import protocols
 from comitia.cli import main
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan
-from comitia.cluster_sim.run import run
 
 
 @pytest.mark.heavy

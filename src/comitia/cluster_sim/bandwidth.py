@@ -11,12 +11,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from enum import Enum
 from math import inf
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from comitia.cluster_sim.network import Control, Link
-    from comitia.cluster_sim.world import World
+from typing import Protocol
 
 BYTES_A_MBIT = 125_000
 QUEUE_MS = 20.0
@@ -27,11 +24,37 @@ MIN_WINDOW_PACKETS = 2
 """With fewer packets in flight, a connection could not keep both of its lines busy."""
 
 
+class Control(Enum):
+    """The segments that carry no data."""
+
+    FIN = 1
+    RESET = 2
+
+
+class Route(Protocol):
+    """What a flow needs from its `Link`."""
+
+    lines: tuple[Line, Line]
+    stalled: dict[Flow, None]
+
+    @property
+    def limits(self) -> list[Line]:
+        """The lines that have a limit."""
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether nothing passes."""
+
+    @property
+    def sender_booted_s(self) -> float | None:
+        """Changes whenever the sender loses its power."""
+
+
 class Line:
     """One direction of a machine's access to the network."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
+    def __init__(self, call_later: Callable[[float, Callable[[], None]], None]) -> None:
+        self._call_later = call_later
         self.bytes_a_s = inf
         """A change applies from the next packet on, also to those in the queue."""
         self.queue_s = QUEUE_MS / 1000
@@ -53,7 +76,7 @@ class Line:
             self._begin_packet()
 
     def _begin_packet(self) -> None:
-        self._world.schedule(self._world.now + self._queue[0][0] / self.bytes_a_s, self._end_packet)
+        self._call_later(self._queue[0][0] / self.bytes_a_s, self._end_packet)
 
     def _end_packet(self) -> None:
         _, then = self._queue.popleft()
@@ -66,11 +89,14 @@ class Flow:
     """One direction of a connection that crosses a line with a limit."""
 
     def __init__(
-        self, link: Link, on_sent: Callable[[int], None], deliver: Callable[[bytes | Control], None]
+        self,
+        link: Route,
+        on_sent: Callable[[int], None],
+        deliver: Callable[[bytes | Control], None],
     ) -> None:
         """`on_sent` gets the size of what leaves the backlog, `deliver` what has crossed."""
         self._link, self._on_sent, self._deliver = link, on_sent, deliver
-        self._booted_s = link.source.booted_s
+        self._booted_s = link.sender_booted_s
         self._backlog: deque[memoryview | Control] = deque()
         self._packets = self._bytes_in_flight = 0
 
@@ -112,10 +138,10 @@ class Flow:
                 return
 
     def _forget_after_power_loss(self) -> None:
-        source = self._link.source
-        if not source.powered or source.booted_s != self._booted_s:
+        booted_s = self._link.sender_booted_s
+        if booted_s is None or booted_s != self._booted_s:
             self._backlog.clear()
-            self._booted_s = source.booted_s
+            self._booted_s = booted_s
 
     def _take(self, size: int) -> bytes:
         backlog, parts = self._backlog, []

@@ -78,7 +78,7 @@ class LineScript:
     def _vary_rates(self) -> None:
         self._set_rates()
         if self._lines.varies:
-            self._world.schedule(self._world.now + self._rng.uniform(0.2, 3), self._vary_rates)
+            self._world.call_later(self._rng.uniform(0.2, 3), self._vary_rates)
 
     def _set_rates(self) -> None:
         lines = self._lines

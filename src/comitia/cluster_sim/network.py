@@ -8,12 +8,12 @@ import os
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable
-from enum import Enum
 from functools import cache
 from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from comitia.cluster_sim.bandwidth import Control as Control
 from comitia.cluster_sim.bandwidth import Flow, Line
 
 if TYPE_CHECKING:
@@ -36,18 +36,11 @@ CONNECT_TIMEOUT_S = 127.0
 """How long Linux tries to connect."""
 
 
-class Control(Enum):
-    """The segments that carry no data."""
-
-    FIN = 1
-    RESET = 2
-
-
 class Link:
     """One direction of the path between two machines."""
 
     def __init__(self, source: Machine, target: Machine) -> None:
-        self._world, self.source = source.world, source
+        self._world, self._source = source.world, source
         self.lines = source.line_up, target.line_down
         self.is_local = source is target
         """Whether the link bypasses its `lines`, as within one site."""
@@ -68,6 +61,11 @@ class Link:
     def limits(self) -> list[Line]:
         """The lines that limit the bandwidth of this link at present."""
         return [] if self.is_local else [line for line in self.lines if line.bytes_a_s < inf]
+
+    @property
+    def sender_booted_s(self) -> float | None:
+        """When the sender's machine has booted; None while it has no power."""
+        return self._source.booted_s if self._source.powered else None
 
     @property
     def is_cut(self) -> bool:

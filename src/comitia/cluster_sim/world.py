@@ -87,7 +87,7 @@ class Machine:
         """The processor time for each turn of the event loop, and for each executed command."""
         self.socket_bytes = 256 << 10
         """How many bytes a connection takes from this machine before its peer reads any."""
-        self.line_up, self.line_down = Line(world), Line(world)
+        self.line_up, self.line_down = Line(world.call_later), Line(world.call_later)
         self.expects: Callable[[BaseException], bool] = lambda error: False
         """Tells whether a fault explains an exception that has reached the event loop."""
         self.on_exit: Callable[[int], None] = lambda code: world.fail(
@@ -227,6 +227,10 @@ class World:
     def schedule(self, at: float, action: Callable[..., None], *arguments: Any) -> None:
         """Call `action(*arguments)` at the true time `at`."""
         heappush(self._events, (at, next(self.order), action, arguments))
+
+    def call_later(self, seconds: float, action: Callable[[], None]) -> None:
+        """Call `action` after `seconds` of true time."""
+        self.schedule(self.now + seconds, action)
 
     def enter(self, process: Process) -> None:
         """Give the turn to `process`."""
