@@ -10,14 +10,18 @@ import asyncio
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from itertools import permutations
+from math import ceil, log2
 from random import Random
 
+from comitia.cluster_sim.bandwidth import BYTES_A_MBIT
 from comitia.cluster_sim.byzantine.cluster import ByzantineCluster
 from comitia.cluster_sim.cluster import POLL_S, SimulatedCluster
 from comitia.cluster_sim.invariants import check_replicas
 from comitia.cluster_sim.line_client import LineClient
 from comitia.cluster_sim.line_plan import LinePlan
 from comitia.cluster_sim.plan import Plan
+from comitia.protocols.pbft.options import Options
+from comitia.protocols.pbft.state import max_faulty
 
 GRACE_S, TIME_FACTOR = 5.0, 3
 """`line-progress` allows this time, plus this multiple of what the slowest line needs."""
@@ -32,8 +36,16 @@ MAX_STEP_BYTES = 8_000_000
 """No step writes more, to save CPU time."""
 MISSED_S = 5.0
 """A member that is down misses what the slowest line carries in this time."""
+TRIAL_BYTES = 3 << 19
+"""What a PBFT replica may get from a source of a snapshot that it only tries."""
 PROBE_PAUSE_S = RETRY_S = 0.5
 CLIENT_TIMEOUT_MS = 60_000
+
+
+def _attempts(plan: Plan, lines: LinePlan) -> int:
+    """Return how many views a write may need until PBFT's timeouts have doubled enough."""
+    assumed_mbit = plan.settings["options"].get("bandwidth_mbit", Options().bandwidth_mbit)
+    return 1 + max(0, ceil(log2(assumed_mbit * BYTES_A_MBIT / lines.bytes_a_s)))
 
 
 class LineScript:
@@ -47,11 +59,13 @@ class LineScript:
         self._copy_s = lines.value_bytes / lines.bytes_a_s
         self._write_s = plan.nodes * self._copy_s
         self._is_byzantine = isinstance(cluster, ByzantineCluster)
+        self._max_liars = max_faulty(plan.nodes) * self._is_byzantine
         self._writer, self._prober = (
             LineClient(cluster, key if self._is_byzantine else id, CLIENT_TIMEOUT_MS)
             for key, id in enumerate(self._rng.choices(cluster.ids, k=2), 1)
         )
         self._max_writes = min(MAX_WRITES, MAX_STEP_BYTES // lines.value_bytes)
+        self._attempts = _attempts(plan, lines) if self._is_byzantine else 1
         self._has_limits = True
         self._keys = self._needed_copies = self.answered = 0
 
@@ -95,9 +109,12 @@ class LineScript:
         with self._counting_bytes(f"{writes} writes"):
             for due_s in self._schedule(writes, self._write_s):
                 await asyncio.sleep(due_s - self._world.now)
-                await self._in_time("a large write", self._write(), self._write_s, due_s)
+                await self._in_time(
+                    "a large write", self._write(), self._attempts * self._write_s, due_s
+                )
             await self._in_time("replication", self._cluster.wait_until_caught_up(), self._write_s)
         with self._counting_bytes(f"{READS} reads"):
+            self._needed_copies += self._max_liars  # until a PBFT client has measured its line
             for due_s in self._schedule(READS, self._copy_s):
                 await asyncio.sleep(due_s - self._world.now)
                 read = self._call(self._writer, 1, "GET", "key1")
@@ -121,23 +138,32 @@ class LineScript:
         cluster, leader = self._cluster, await self._cluster.wait_until_healthy()
         late = min({*cluster.ids} - {leader}, key=lambda id: (self._lines.members_mbit[id - 1], id))
         self._world.note("fault", f"{kind} of n{late}")
+        kept_slot = cluster.hosts()[late].applied
         cluster.kill(late)
         missed = min(round(MISSED_S / self._copy_s), self._max_writes)
         await self._write_without_limits(missed)
         if kind == "lost-disk":
             assert isinstance(cluster, ByzantineCluster)
             cluster.wipe(late)
-            missed = self._keys
+            missed, kept_slot = self._keys, 0
         await asyncio.sleep(self._rng.choice((0.5, 10.5)))  # PBFT's next audit takes a snapshot
         hosts = cluster.hosts().values()
-        if any(host.snapshot_slot for host in hosts):
-            missed = self._keys
+
+        def needs_snapshot() -> bool:
+            return any(host.snapshot_slot > kept_slot for host in hosts)
+
+        from_log = 0 if needs_snapshot() else missed
         slot, what = max(host.applied for host in hosts), f"the return of n{late}"
         with self._counting_bytes(what):
-            self._needed_copies += missed
             cluster.start(late)
-            await self._in_time(what, self._until_applied(late, slot), missed * self._copy_s)
-        await cluster.wait_until_healthy()
+            needed_s = (self._snapshot_copies() if self._is_byzantine else missed) * self._copy_s
+            await self._in_time(what, self._until_applied(late, slot), needed_s)
+            self._needed_copies += from_log + needs_snapshot() * self._snapshot_copies()
+            await cluster.wait_until_caught_up()
+
+    def _snapshot_copies(self) -> int:
+        """A snapshot has all values, and a PBFT replica tries f further sources."""
+        return self._keys + self._max_liars * min(self._keys, ceil(TRIAL_BYTES / len(self._value)))
 
     async def _write_without_limits(self, count: int) -> None:
         """This saves the CPU time of a long wait."""
@@ -156,7 +182,7 @@ class LineScript:
 
     async def _probe(self) -> None:
         while True:
-            await self._small_write(self._prober, self._write_s)
+            await self._small_write(self._prober, self._attempts * self._write_s)
             await asyncio.sleep(PROBE_PAUSE_S)
 
     async def _small_write(self, client: LineClient, needed_s: float) -> None:
@@ -164,7 +190,7 @@ class LineScript:
 
     async def _write(self) -> None:
         self._keys += 1
-        copies = self._plan.nodes - 1  # from the leader to the others
+        copies = self._attempts * (self._plan.nodes - 1)  # from the leader to the others
         if self._is_byzantine:
             copies += self._plan.nodes  # the client cannot rely on the primary
         else:
