@@ -42,7 +42,7 @@ async def disk_full(cluster, id):
 
 
 async def disk_nearly_full(cluster, id):
-    """The log has room, but no spare segment: the member refuses writes, and serves reads."""
+    """The log has room, but no spare segment: a leader refuses writes, a follower passes them."""
     cluster.disk(id).fullness = Fullness.GROWTH
     storage = cluster.hosts()[id].storage
 

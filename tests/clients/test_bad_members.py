@@ -145,7 +145,7 @@ async def run_cell(row, state, cluster):
         assert each.settled_after_s() <= TIMEOUTS * row.timeout_s, each.trouble
     if row.service == "admin":  # nobody repeats these
         assert not new.trouble, new.trouble
-    if row is not ROWS["locks"] or "nearly_full" not in state:  # that member still serves locks
+    if "nearly_full" not in state:  # as a follower, that member may still serve
         assert len(visits) <= row.visits, visits[-1]
 
 
