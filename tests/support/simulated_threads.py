@@ -85,7 +85,9 @@ class Socket(asyncio.Protocol):
     def connect(self, address):
         connecting = asyncio.get_running_loop().create_connection(lambda: self, *address)
         self._transport, _ = block_on(asyncio.wait_for(connecting, self._timeout_s))
-        self._write = self._transport.write
+
+    def _write(self, data):
+        self._transport.write(data)
 
     def data_received(self, data):
         self._received += data

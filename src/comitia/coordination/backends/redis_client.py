@@ -25,10 +25,6 @@ class NoAnswer(Exception):
     """No reply arrived: the command may have been executed, or may still be."""
 
 
-class TimedOut(NoAnswer):
-    """The client has waited for its whole timeout."""
-
-
 class ErrorReply(Exception):
     """The server answered with this error."""
 
@@ -80,9 +76,7 @@ class RedisConnectionPool:
             return await self._client.execute_command(*args)
         except ResponseError as error:
             raise ErrorReply(str(error)) from error
-        except (redis.TimeoutError, TimeoutError) as error:
-            raise TimedOut(str(error) or type(error).__name__) from error
-        except (RedisError, OSError) as error:
+        except (RedisError, OSError, TimeoutError) as error:
             raise NoAnswer(str(error) or type(error).__name__) from error
 
     async def close(self) -> None:

@@ -21,7 +21,7 @@ clients one number.  `comitia.protocols.redlock` is this algorithm for the model
 finds both mistakes.
 
 **Differs**: masters that may evict keys do not count towards the majority.  A master that has
-timed out gets only probes until it answers one.  **Left out**: protection
+failed slowly gets only probes until it recovers.  **Left out**: protection
 against a master that forgets a lock (a restart without `appendfsync always`) or expires it early (a
 clock jump).  Two programs then hold the lock, as they do when a holder is paused for longer than
 its lock lasts: see docs/learn/redlock.md.
@@ -44,7 +44,6 @@ from comitia.coordination.backends.redis_client import (
     ErrorReply,
     NoAnswer,
     RedisConnectionPool,
-    TimedOut,
     unreachable,
 )
 from comitia.coordination.errors import Lost, Unreachable, Unsupported
@@ -56,6 +55,8 @@ DRIFT, DRIFT_S = 0.01, 0.002
 RETRY_DELAYS_S = 0.01, 0.1
 """The range of the random delay before another attempt."""
 
+SLOW_S = 0.05
+"""A master that takes longer to fail would delay every lock."""
 UNLOCK_TIMEOUT_S = 1.0
 """The timeout for releasing the locks of a process that has exited."""
 
@@ -105,37 +106,42 @@ class RedlockBackend(LockBackend):
                 "a Comitia cluster, comitia://..."
             )
         self._ttl_s = ttl_s
-        self._masters = [RedisConnectionPool(server, max(0.05, ttl_s / 20)) for server in servers]
+        timeout_s = max(0.05, ttl_s / 20)
+        self._slow_s = min(timeout_s / 2, SLOW_S)
+        self._probe_key = "lock:"  # that of the latest lock, which the user may access
+        self._masters = [RedisConnectionPool(server, timeout_s) for server in servers]
         self._majority = len(servers) // 2 + 1
         self._held: set[Claim] = set()
         self._checked: set[RedisConnectionPool] = set()
         """The masters that have passed the check of their eviction policy."""
-        self._silent: dict[RedisConnectionPool, asyncio.Task[None]] = {}
-        """The masters that have timed out, each with the task that probes it."""
+        self._avoided: dict[RedisConnectionPool, asyncio.Task[None]] = {}
+        """The masters that have failed slowly, each with the task that probes it."""
         self._slots = asyncio.Semaphore(MAX_IN_FLIGHT // len(servers) + 1)
 
     async def _call(self, master: RedisConnectionPool, *words: str | int) -> Any:
         """Send a command to one master.  Raises EvictionEnabled, NoAnswer or ErrorReply."""
-        if master in self._silent and len(self._masters) - len(self._silent) >= self._majority:
-            raise NoAnswer("it has not answered since a timeout")
+        if master in self._avoided and len(self._masters) - len(self._avoided) >= self._majority:
+            raise NoAnswer("it has not recovered from an earlier failure")
+        began_s = elapsed_s()
         try:
             await self._check_eviction(master)
             return await master.call(*words)
-        except TimedOut:
-            if master not in self._silent:
-                self._silent[master] = asyncio.create_task(self._probe(master))
+        except (NoAnswer, ErrorReply):
+            if elapsed_s() > began_s + self._slow_s and master not in self._avoided:
+                self._avoided[master] = asyncio.create_task(self._probe(master))
             raise
 
     async def _probe(self, master: RedisConnectionPool) -> None:
-        """Keep one request in flight at a silent master, so that its return is noticed at once."""
-        while master in self._silent:
+        """Keep one request in flight at `master`, so that its recovery is noticed at once."""
+        while master in self._avoided:
+            began_s = elapsed_s()
             try:
                 # It unlocks nothing.  A master that holds writes back would answer a PING.
-                await master.call("EVAL", UNLOCK, 1, "lock:", "")
-            except (NoAnswer, ErrorReply) as error:
-                if isinstance(error, TimedOut):
+                await master.call("EVAL", UNLOCK, 1, self._probe_key, "")
+            except (NoAnswer, ErrorReply):
+                if elapsed_s() > began_s + self._slow_s:
                     continue
-            del self._silent[master]  # even an error delays no lock
+            del self._avoided[master]  # a quick error delays no lock
 
     async def _check_eviction(self, master: RedisConnectionPool) -> None:
         if master not in self._checked:
@@ -155,6 +161,7 @@ class RedlockBackend(LockBackend):
         """
         state = claim.state
         assert isinstance(state, RedlockState)
+        self._probe_key = claim.place
         keys = claim.place, f"token:{claim.place}"
         return await self._broadcast("EVAL", script, 2, *keys, state.secret, *args)
 
@@ -282,7 +289,7 @@ class RedlockBackend(LockBackend):
             claim.lease.end("the session was closed")
             with contextlib.suppress(Unreachable):  # the lock expires
                 await self.release(claim)
-        for probe in list(self._silent.values()):
+        for probe in list(self._avoided.values()):
             await cancel_and_wait(probe)
         for master in self._masters:
             await master.close()
