@@ -18,6 +18,8 @@ import json, sys
 from dataclasses import replace
 sys.path.insert(0, sys.argv[1])
 from comitia.machines.redis import DATA
+from comitia.machines.redis.acl import categories_of
+from comitia.machines.redis.machine import INTERNAL, _bounds
 
 def declare(name, level):
     DATA.command(name, 2, "write", since="", group="", summary="", level=level)(print)
@@ -29,8 +31,14 @@ released = int(sys.argv[2])
 exec(sys.argv[3])
 print(json.dumps([
     [each.name, level, each.level, each.arity, sorted(each.flags), each.keys, each.writes]
+    + sorted(categories_of(each))
     for level in range(released + 1)
     for each in DATA.known_at(level).everything()
+] + [
+    [name.decode(), level, *lengths]
+    for level in range(released + 1)
+    for name, (_, *lengths) in _bounds(level, False).items()
+    if name in INTERNAL
 ]))
 """
 
@@ -58,8 +66,10 @@ declare("OBJECT|NEW", released)
 change(b"GET", arity=-2)
 change(b"TTL", logged=True)
 change(b"HGET", level=released + 1)
+change(b"DEL", categories=("dangerous",))
+INTERNAL[b"PREFIX"] = print, 2, 2
 declare("NEXT", released + 1)
 change(b"LLEN", arity=-2, changed=released + 1, formerly={"arity": 2})
 """
     noticed = {name for name, _ in declarations(ROOT / "src", mistakes) ^ released}
-    assert noticed == {"NEW", "OLDER", "OBJECT|NEW", "GET", "TTL", "HGET"}
+    assert noticed == {"NEW", "OLDER", "OBJECT|NEW", "GET", "TTL", "HGET", "DEL", "PREFIX"}
