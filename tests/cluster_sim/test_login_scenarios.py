@@ -159,6 +159,33 @@ def test_a_change_that_was_never_decided_ends_with_the_outage(protected, reads) 
     protected(scenario, reads=reads)
 
 
+def test_a_restart_gives_no_revoked_right_back_to_a_reading_script(protected) -> None:
+    async def scenario(cluster: SimulatedCluster) -> None:
+        async def run(line: bytes) -> None:
+            await redis_at(cluster, 1).execute(*line.split())
+
+        async def read() -> object:
+            script = [b"EVAL_RO", b"return redis.call('GET', 'k')", b"0"]
+            stream = await open_stream(cluster.address("redis", 1), None)
+            with contextlib.closing(RedisConnection(*stream, 60)) as ann:
+                assert await ann.execute([b"AUTH", b"ann", b"pw"]) == [b"OK"]
+                assert await ann.execute([b"EXISTS", b"own"]) == [0]
+                return (await ann.execute(script))[0]
+
+        await run(b"ACL SETUSER ann on >pw ~k ~own +@all")
+        await run(b"SET k secret")
+        await take_snapshot(cluster, 1)
+        assert await read() == b"secret"
+        await run(b"ACL SETUSER ann resetkeys ~own")
+        await restart_alone(cluster, 1)
+        await asyncio.sleep(10)
+        assert await read() != b"secret"
+        await start_all(cluster)
+        assert "can't access" in str(await read())
+
+    protected(scenario, reads="stale")
+
+
 def test_a_member_that_has_missed_a_change_ends_the_logins_of_its_start(protected) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         leader, id, _ = await roles(cluster)

@@ -110,7 +110,7 @@ class SimpleRedis(ReplicaRedis):
         self._quota.begin_request(chain.from_iterable(map(parts_of, commands)), client)
 
     def _refusal(self, command: Command) -> Failure | None:
-        if command[0] in MEMBERS_ONLY:
+        if command[0] in MEMBERS_ONLY and is_internal(command[0], self.level):
             return super()._refusal(command)
         for part in parts_of(command):
             if not _is_simple(part, self.level):

@@ -8,7 +8,9 @@ from acl_calls import calls
 from redis_peer import Peer
 
 from comitia import extension
+from comitia.frontends.redis.commands import transaction
 from comitia.machines.redis import DATA
+from comitia.machines.redis.large_values import steps
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.wire.redis.encoder import bulk_command
 
@@ -105,6 +107,21 @@ def check_every_path(port, rules):
 @pytest.mark.parametrize("user", USERS)
 def test_every_command_obeys_the_rules_on_every_path(port, user):
     check_every_path(port, USERS[user])
+
+
+def test_a_transaction_in_parts_executes_only_the_commands_that_were_checked(connect, monkeypatch):
+    def with_a_write_in_between(key, words):
+        yield from steps(key, words)
+        yield [[b"LSET", key, b"-1", b"FLUSHALL"]]
+
+    ann, commands = connect(), ([b"MULTI"], [b"DBSIZE"], [b"EXEC"])
+    for line in b"ACL SETUSER ann on nopass ~* +@all -@dangerous", b"AUTH ann any", b"SET k v":
+        assert send(ann, line.split()) == [OK]
+    monkeypatch.setattr(transaction, "MAX_REQUEST", 1)
+    assert send(ann, *commands)[-1] == b"*1\r\n:1\r\n"
+    monkeypatch.setattr(transaction, "steps", with_a_write_in_between)
+    assert send(ann, *commands)[-1].startswith(b"-ERR not executed")
+    assert send(ann, [b"DBSIZE"], [b"EXISTS", b"k"]) == [b":1\r\n"] * 2
 
 
 @pytest.mark.campaign

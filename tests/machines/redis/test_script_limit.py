@@ -2,7 +2,7 @@
 
 import pytest
 
-from comitia.bft.replica_redis import NOT_FOR_CLIENTS, ReplicaRedis
+from comitia.bft.replica_redis import NOT_FOR_CLIENTS, ReplicaRedis, SimpleRedis
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import unknown_command
 from comitia.machines.redis.scripts import engine
@@ -65,6 +65,16 @@ def test_level_7_answers_as_its_release_does(kind):
         assert replies == [unknown_command(command), [unknown_command(command)]]
     assert rounds(machine, COMMANDS) == 1000
     assert "module" not in machine.apply([[b"EVAL", b"redis.call('JSON.GET')", b"0"]])[0].text
+
+
+def test_level_7_beside_an_object_refuses_them_like_any_unknown_command():
+    unknown, *replies = SimpleRedis(7).apply([[b"UNKNOWN"], RAISE, COUNTED], 0, -1)
+    assert replies == [unknown, unknown]
+
+
+def test_no_client_of_pbft_chooses_the_counts():
+    replies = ReplicaRedis(8).apply([COUNTED, encode_exec(b"1", [COUNTED])], 0, -1)
+    assert replies == [NOT_FOR_CLIENTS, [unknown_command(COUNTED)]]
 
 
 def test_no_client_of_pbft_raises_the_limit():

@@ -64,6 +64,7 @@ class CurrentUsers:
     def _on_recovery(self) -> None:
         if not self._recovery.is_loading:
             pending = self._pending
+            self._access.is_ahead = bool(pending)
             self._publish(users_after(self._applied, pending) if pending else self._applied)
         self._access.knows_users = not self._recovery.is_loading
 

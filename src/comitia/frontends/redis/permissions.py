@@ -135,6 +135,8 @@ class AccessControl:
         """The other front ends; a rule such as `+@zookeeper` lets a user log in there."""
         self.knows_users = True
         """False until a starting member has read its users; any login may be outdated then."""
+        self.is_ahead = False
+        """Whether `users` are newer than those of the state machine, as after a restart."""
         self._throttle = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:

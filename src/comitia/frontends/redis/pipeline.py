@@ -132,7 +132,8 @@ class CommandBatch:
             # A read of a new feature level goes as a write, which records that level in the log.
             writes = command.writes or server.must_record(level, command.changed)
             if connection.restricted and command.group == "scripting":
-                writes = writes or server.must_record(ACL_LEVEL)
+                # The state machine checks a script's commands, so it needs the current rules.
+                writes = writes or server.access.is_ahead or server.must_record(ACL_LEVEL)
             finish = partial(publish_reply, connection, args) if command.group == "pubsub" else None
             return (BackendCommand(for_log(connection, command, args), writes, finish),)
         if self._slots and not command.free:

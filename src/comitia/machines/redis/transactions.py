@@ -8,12 +8,16 @@ so all replicas know the watched keys and agree on whether one was changed.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from hashlib import sha256
+
+import msgspec
 
 from comitia.machines.redis.acl import DEFAULT, DEFAULT_USER, AclUser, apply_rules
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.commands import KNOWN, run
 from comitia.machines.redis.element_limit import quota
 from comitia.machines.redis.eviction import limit, used, victims, weigh
+from comitia.machines.redis.key_access import ACL_LEVEL
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import flags_of
 from comitia.machines.redis.scripts import work_limit
@@ -26,6 +30,7 @@ from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 Args = Sequence[bytes]
 
 REMOVED = Failure("OOM not executed: parts of it were removed to make room: see 'maxmemory'")
+_CHANGED = Failure("ERR not executed: a client has changed the temporary key of this transaction")
 ARRIVING = b"arriving"
 """The state of a client that begins to wait: see `await_`."""
 _MALFORMED = Failure("ERR malformed command of a member")
@@ -51,16 +56,22 @@ def exec_(db: Keyspace, args: Args) -> Reply:
     """EXEC client [count arg ...] ...: execute all commands, unless a watched key has changed.
 
     The second form, `EXEC client 0 key length`, takes the transaction's commands from the list
-    stored at `key`.  That list must have `length` elements.
+    stored at `key`.  That list must have `length` elements.  From feature level 8 on, their
+    `parts_digest` follows: a user who may write that key could insert commands that it may not run.
     """
     databases = db.databases
     watcher = (databases.origin, args[1])
-    if databases.cluster.level > 1 and len(args) == 5 and args[2] == b"0":
+    has_digest = len(args) == 6 and databases.cluster.level >= ACL_LEVEL
+    if databases.cluster.level > 1 and (len(args) == 5 or has_digest) and args[2] == b"0":
         parts = db.take(args[3])
         if not isinstance(parts, List) or b"%d" % len(parts) != args[4]:
             databases.watches.unwatch(watcher)
             return REMOVED
-        args = [*args[:2], *parts]
+        words = [*parts]
+        if has_digest and parts_digest(words) != args[5]:
+            databases.watches.unwatch(watcher)
+            return _CHANGED
+        args = [*args[:2], *words]
     queued = decode_exec(args)
     if queued is None:
         return _MALFORMED
@@ -70,8 +81,14 @@ def exec_(db: Keyspace, args: Args) -> Reply:
     return [_run_queued(db, command) for command in queued]
 
 
+def parts_digest(words: Args) -> bytes:
+    """Return the hash of a transaction that goes into the log in parts."""
+    return sha256(msgspec.msgpack.encode(words)).digest()
+
+
 def _run_queued(db: Keyspace, args: Args) -> Reply:
-    if args[0] == RECEIVERS and is_internal(RECEIVERS, db.databases.cluster.level):
+    has_counts = args[0] == RECEIVERS and is_internal(RECEIVERS, db.databases.cluster.level)
+    if has_counts and db.databases.origin >= 0:  # a client of PBFT has a negative number
         return run_with_receivers(db, args)
     return _run_restricted(db, args)
 
