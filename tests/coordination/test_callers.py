@@ -8,12 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
+from inspect import isframe
 from multiprocessing.pool import ThreadPool
 
 import pytest
 from timeouts import wait
 
 import comitia
+from comitia.coordination import callers
 
 pytestmark = pytest.mark.heavy
 
@@ -147,7 +149,12 @@ def test_a_session_keeps_nothing_of_past_locks(member, connect):
         assert not (state.waiting or state.refused or state.resent or state.lease._urgent)
 
 
-def test_the_next_job_may_take_another_branch_of_the_same_function(member, connect, in_pool):
+def trace_all(*event):
+    return trace_all
+
+
+@pytest.mark.parametrize("tracer", [None, trace_all])
+def test_the_next_job_may_take_another_branch(member, connect, in_pool, tracer):
     lock = connect(member).lock("x", wait=0)
 
     def job(is_first):
@@ -156,11 +163,45 @@ def test_the_next_job_may_take_another_branch_of_the_same_function(member, conne
         with pytest.raises(comitia.NotAcquired):
             return lock.acquire()
 
-    in_pool(partial(sys.settrace, None))  # frames that a tracer has marked all look alike
+    in_pool(partial(sys.settrace, tracer))
     for _ in range(10):  # the second frame often gets the address of the first
         held = in_pool(partial(job, True))
         in_pool(partial(job, False))
         held.release()
+
+
+def test_a_tracer_sees_every_line_of_a_holder(member, connect, in_pool):
+    lock, lines = connect(member).lock("x", wait=0), []
+
+    class Debugger:
+        def trace(self, frame, event, _):
+            if frame.f_code is acquires_twice.__code__ and event == "line":
+                lines.append(frame.f_lineno - frame.f_code.co_firstlineno)
+            return self.trace  # a new object each time
+
+    in_pool(partial(sys.settrace, Debugger().trace))
+    with pytest.raises(RuntimeError, match="not reentrant"):
+        in_pool(partial(acquires_twice, lock))
+    assert lines == [1, 2, 3, 5]
+
+
+def test_the_next_job_has_another_exit_stack(member, connect, in_pool):
+    lock = connect(member).lock("x", wait=0)
+
+    def begin():
+        with ExitStack() as stack:
+            stack.enter_context(lock)
+            stack.pop_all()
+
+    def begin_next():
+        for stack in [ExitStack() for _ in range(20)]:  # one gets the address of the first
+            with pytest.raises(comitia.NotAcquired):
+                stack.enter_context(lock)
+
+    for _ in range(3):
+        in_pool(begin)
+        in_pool(begin_next)
+        lock.release()
 
 
 def test_a_dispatcher_waits_for_the_places_that_it_has_acquired(member, connect, in_pool):
@@ -262,5 +303,37 @@ def test_each_asynchronous_generator_frees_its_own_place(member, connect):
             await one.aclose()
             assert first.lost and not second.lost
             await other.aclose()
+
+    asyncio.run(main())
+
+
+@pytest.fixture
+def reused_addresses(monkeypatch):
+    """Give every frame the same address, as if each had ended before the next began."""
+    monkeypatch.setitem(vars(callers), "id", lambda each: 0 if isframe(each) else id(each))
+
+
+def test_threads_that_share_a_helper_free_their_own(member, connect, in_pool, reused_addresses):
+    slots = connect(member).semaphore("x", 2)
+
+    def call(method, *args):
+        return method(*args)
+
+    first, second = call(slots.__enter__), in_pool(partial(call, slots.__enter__))
+    call(slots.__exit__, None, None, None)
+    assert first.lost and not second.lost
+
+
+def test_tasks_that_begin_in_aenter_free_their_own(member, connect, reused_addresses):
+    slots, all_inside = connect(member).semaphore("x", 4), asyncio.Barrier(4)
+
+    class Connection:
+        async def __aenter__(self):
+            async with slots as held:
+                await all_inside.wait()
+                held.check()
+
+    async def main():
+        await asyncio.gather(*(Connection().__aenter__() for _ in range(4)))
 
     asyncio.run(main())

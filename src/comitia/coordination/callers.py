@@ -14,10 +14,12 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections.abc import Iterator
+import weakref
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import Context
-from itertools import islice
+from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
+from itertools import filterfalse, islice
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
@@ -36,14 +38,24 @@ class Scope(NamedTuple):
     address: int
     code: CodeType | None
     """None for an exit stack."""
+    runner: int | None = None
+    """The ID of the task or thread; None for generators and exit stacks, which can change theirs.
+
+    A function that calls `__enter__` may return at once, and another runner's gets its address.
+    """
 
 
 def scope_of_block() -> Scope:
     """Return the scope whose `with` block the caller begins or ends, through any wrappers."""
     for frame in _stack(sys._getframe(1)):
-        if frame.f_code.co_name not in _CONTEXT_METHODS or frame.f_code in _EXIT_STACK_METHODS:
+        if frame.f_code in _EXIT_STACK_METHODS:
+            return Scope(id(_exit_stack(frame)), None)
+        if frame.f_code.co_name not in _CONTEXT_METHODS:
             break
-    return _scope(frame)
+    if frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):
+        return Scope(id(frame), frame.f_code)
+    task = current_task()
+    return Scope(id(frame), frame.f_code, threading.get_ident() if task is None else id(task))
 
 
 def current_task() -> asyncio.Task[Any] | None:
@@ -58,13 +70,14 @@ class Caller:
         self.thread, self._is_task = threading.get_ident(), task is not None
         self.task = task
         """None once it has ended, because it keeps its result, or the frames of its exception."""
-        self._calls: dict[Scope, tuple[object, int]] = {}
-        """In a thread that may be a pool's: the mark and the instruction of each frame."""
+        self._calls: dict[int, tuple[weakref.ref[object], int]] = {}
+        """In a thread that may be a pool's: each frame's mark and instruction, by the mark's ID."""
         if task is not None:
             task.add_done_callback(self._forget_task, context=Context())
         elif self.thread != threading.main_thread().ident:
-            frames = (each for each in _stack(sys._getframe(1)) if not _is_library(each))
-            self._calls = {_scope(each): (_mark(each), each.f_lasti) for each in frames}
+            for frame in filterfalse(_is_library, _stack(sys._getframe(1))):
+                mark = _mark(frame)
+                self._calls[id(mark)] = weakref.ref(mark), frame.f_lasti
 
     def _forget_task(self, _: object) -> None:
         self.task = None
@@ -92,10 +105,31 @@ class Caller:
         return any(map(self._continues_in, _stack(sys._getframe(1))))
 
     def _continues_in(self, frame: FrameType) -> bool:
-        if (scope := _scope(frame)) not in self._calls:
+        is_exit_stack = frame.f_code in _EXIT_STACK_METHODS
+        mark = _exit_stack(frame) if is_exit_stack else frame.f_trace
+        if id(mark) not in self._calls:
             return False
-        mark, instruction = self._calls[scope]
-        return scope.code is None or (frame.f_trace is mark and _has_moved(frame, instruction))
+        earlier, instruction = self._calls[id(mark)]
+        return earlier() is mark and (is_exit_stack or _has_moved(frame, instruction))
+
+
+class _FrameMark:
+    """Stands for a frame in weak references, which frames lack.
+
+    Only a frame's `f_trace` takes an object, so this passes the events on to a debugger's tracer.
+    """
+
+    def __init__(self, tracer: Callable[..., Any] | None) -> None:
+        self._tracer = tracer
+
+    def __call__(self, *event: object) -> _FrameMark | None:
+        if self._tracer is None or (successor := self._tracer(*event)) is None:
+            return None
+        self._tracer = successor
+        return self
+
+    def __bool__(self) -> bool:
+        return self._tracer is not None  # pdb asks this before it steps out to a frame
 
 
 def _stack(frame: FrameType | None) -> Iterator[FrameType]:
@@ -108,21 +142,18 @@ def _is_library(frame: FrameType) -> bool:
     return frame.f_globals.get("__name__") == "comitia.coordination.locks"
 
 
-def _scope(frame: FrameType) -> Scope:
-    if frame.f_code in _EXIT_STACK_METHODS:
-        stack = frame.f_locals["self"]  # `pop_all` moves its callbacks to another one
-        return Scope(id(getattr(stack, "_exit_callbacks", stack)), None)
-    return Scope(id(frame), frame.f_code)
+def _exit_stack(frame: FrameType) -> object:
+    stack = frame.f_locals["self"]  # `pop_all` moves its callbacks to another one
+    return getattr(stack, "_exit_callbacks", stack)
 
 
 def _mark(frame: FrameType) -> object:
-    """Return what tells `frame` from a later call of its function, which may get its address.
-
-    Frames have no weak references, and only `f_trace` takes an object.  A debugger's stays.
-    """
-    if frame.f_trace is None:
-        frame.f_trace = lambda *event: None
-    return frame.f_trace
+    """Return an object that lives no longer than `frame`, or than the exit stack that it serves."""
+    if frame.f_code in _EXIT_STACK_METHODS:
+        return _exit_stack(frame)
+    if not isinstance(mark := frame.f_trace, _FrameMark):
+        frame.f_trace = mark = _FrameMark(mark)
+    return mark
 
 
 def _has_moved(frame: FrameType, earlier: int) -> bool:
