@@ -48,6 +48,16 @@ def test_the_count_follows_the_patterns(port):
             assert kinds == ["pmessage", "punsubscribe"]
 
 
+def test_many_patterns_are_matched_against_the_first_words_only(port):
+    client, script = redis.Redis(port=port), "return redis.call('PUBLISH', 'a:7:b', 'x')"
+    with client.pubsub() as listener:
+        listener.psubscribe(*(f"*:{number}:*" for number in range(1000)))
+        assert all(listener.get_message(timeout=60) for _ in range(1000))
+        payloads = ["x" * 1000] * 10
+        assert client.eval(script, 0, *range(100), "a:7:b", *payloads) == 1
+        assert client.eval(script, 0, *payloads, "a:7:b") == 0
+
+
 def test_a_counted_script_keeps_the_rules_of_its_user(port):
     operator = redis.Redis(port=port)
     operator.execute_command("ACL", "SETUSER", "u", "on", ">p", "~*", "+@all")

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice, product
 from typing import Protocol
 
@@ -43,6 +43,8 @@ PROBE_READ = [b"EXISTS", b""]
 
 MAX_MATCHED_WORDS, MAX_MATCHED_BYTES = 1000, 1024
 """How many words of a script are matched against the patterns, and how long each may be."""
+MATCH_BUDGET, MATCH_OVERHEAD = 100_000_000, 16
+"""The steps for all those words.  A match takes the product of two lengths, each plus overhead."""
 
 NAME_OVERHEAD = 64
 """The approximate memory that a stored name takes beyond its own bytes."""
@@ -113,6 +115,7 @@ class Subscriptions:
         self._all: dict[bytes, dict[bytes, Subscribers]] = {CHANNEL: {}, PATTERN: {}, SHARD: {}}
         self._matchers: dict[bytes, Matcher] = {}  # of the patterns, which no cache may evict
         self._prefixes: tuple[bytes, ...] | None = None  # of the patterns; None after a change
+        self._steps_per_byte = 0  # of a word that is matched against them all
         self._due: dict[Subscriber, list[bytes]] = {}  # messages not yet written
         self._timers: list[asyncio.TimerHandle] = []  # while any client subscribes
         self._failed = 0  # failed checks in a row
@@ -244,14 +247,24 @@ class Subscriptions:
             for word in words
             if word in channels or word in shards
         }
-        if self._matchers:
-            if self._prefixes is None:
-                self._prefixes = tuple({*map(literal_prefix, self._matchers)})
-            for word in words[:MAX_MATCHED_WORDS]:
-                may_match = len(word) <= MAX_MATCHED_BYTES and word.startswith(self._prefixes)
-                if may_match and (count := self.count_receivers((b"PUBLISH", word))):
-                    found[word] = count, len(shards.get(word, ()))
+        for word in self._words_to_match(words) if self._matchers else ():
+            if count := self.count_receivers((b"PUBLISH", word)):
+                found[word] = count, len(shards.get(word, ()))
         return found
+
+    def _words_to_match(self, words: Sequence[bytes]) -> Iterator[bytes]:
+        """Yield the `words` that begin like a pattern, until `MATCH_BUDGET` is spent."""
+        if self._prefixes is None:
+            self._prefixes = tuple({*map(literal_prefix, self._matchers)})
+            self._steps_per_byte = sum(len(each) + MATCH_OVERHEAD for each in self._matchers)
+        steps = 0
+        for word in words[:MAX_MATCHED_WORDS]:
+            steps += self._steps_per_byte  # for the prefixes
+            if len(word) <= MAX_MATCHED_BYTES and word.startswith(self._prefixes):
+                steps += self._steps_per_byte * (len(word) + MATCH_OVERHEAD)
+                yield word
+            if steps > MATCH_BUDGET:
+                return
 
     # -- noticing missed messages --
 
