@@ -147,7 +147,8 @@ def commands(addresses):
         assert collect_events(nodes)[0]
 
     def backup():
-        assert take_backup(nodes, Path(f"operator/backup{next(numbers)}")).confirmed
+        summary = take_backup(nodes, Path(f"operator/backup{next(numbers)}"))
+        assert summary.confirmed, summary.comparison
 
     def verify():
         sound = [each for each in verify_cluster(nodes) if each.result == "sound" and each.service]

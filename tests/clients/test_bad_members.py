@@ -133,6 +133,9 @@ async def run_cell(row, state, cluster):
     await enter(cluster, bad)
     world.note("fault", f"n{bad}: {state}")
     connected.since_s = world.now
+    if row.service == "admin" and state.startswith(("disk", "stalled")):  # these begin at a write
+        others = [cluster.address("redis", id) for id in ids[1:]]
+        Program("writer", cluster, ROWS["locks"]._replace(workers=0), others)
     await asyncio.sleep(NEW_AFTER_S)
     new = start("new", "c2")
     await asyncio.sleep(TIMEOUTS * row.timeout_s)
