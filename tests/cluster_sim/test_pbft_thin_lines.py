@@ -263,6 +263,7 @@ def test_a_slow_liar_delays_a_returning_replica_by_seconds(authenticator, scenar
 
 
 def mutant(description: str, owner: type, method: str, old: str, new: str) -> Mutant:
+    owner = next(each for each in owner.__mro__ if method in vars(each))
     return replace(edited(description, getattr(owner, method), old, new), owner=owner)
 
 
