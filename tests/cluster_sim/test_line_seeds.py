@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 from click.testing import CliRunner
+from test_pbft_thin_lines import MUTANTS as PBFT_MUTANTS
+from test_thin_lines import MUTANTS as TRANSPORT_MUTANTS
 
+from comitia import protocols
 from comitia.cli import main
 from comitia.cluster_sim.plan import ClusterSettings, draw_plan
+from comitia.cluster_sim.run import run
 
 
 @pytest.mark.heavy
@@ -57,3 +63,37 @@ def test_a_wrong_use_of_the_option_is_explained(words, message):
 def test_a_seed_on_thin_lines_passes_and_repeats(words, struck):
     result = CliRunner().invoke(main, f"sim raft --cluster --seed 5 --twice {words}".split())
     assert result.exit_code == 0 and struck in result.output, result.output
+
+
+MUTANTS = {str(each): each for each in (*TRANSPORT_MUTANTS, *PBFT_MUTANTS)}
+RESENT, IMPATIENT = "a slow batch is proposed again", "a write times out while it moves"
+
+
+@pytest.mark.slow
+@pytest.mark.variants_in_ci("raft")
+@pytest.mark.parametrize(
+    ("protocol", "bugs", "faults", "first_seed", "invariant"),
+    [
+        ("raft", [RESENT], (), 5, "wire-bytes"),
+        ("raft", [IMPATIENT], (), 16, "wire-bytes"),
+        ("raft", [RESENT, IMPATIENT], (), 16, "line-progress"),
+        ("pbft", ["a VIEW-CHANGE carries its batches"], ("crash",), 17, "wire-bytes"),
+        ("pbft", ["every peer sends the missed batches"], ("lag",), 15, "wire-bytes"),
+        ("pbft", ["a client assumes a fast line"], (), 11, "wire-bytes"),
+        ("pbft", ["timers expect a fast line to each peer"], (), 31, "wire-bytes"),
+        ("pbft", ["a connection repeats what it carries"], (), 5, "wire-bytes"),
+    ],
+)
+def test_the_invariants_find_a_released_fault(protocol, bugs, faults, first_seed, invariant):
+    found, is_pbft = protocols.load(protocol), protocol == "pbft"
+    settings = ClusterSettings(faults, 4 if is_pbft else 3, byzantine=is_pbft, bandwidth=(10, 10))
+    for seed in range(first_seed, first_seed + 20):
+        plan = draw_plan(seed, settings)
+        with ExitStack() as patches:
+            for bug in bugs:
+                patches.enter_context(MUTANTS[bug].patched())
+            violation = run(found, plan).violation
+        if violation and violation.invariant == invariant:
+            assert run(found, plan).violation is None, "it is not the mutant's doing"
+            return
+    pytest.fail(f"no seed breaks {invariant}")
