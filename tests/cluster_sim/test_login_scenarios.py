@@ -12,12 +12,14 @@ from scenario_helpers import redis_at, roles, until
 from comitia.clients.admin import credentials
 from comitia.clients.couchdb import CouchClient
 from comitia.clients.errors import RequestError
+from comitia.clients.etcd import EtcdClient
 from comitia.clients.http import HttpClient
 from comitia.clients.redis import RedisConnection
 from comitia.clients.streams import open_stream
 from comitia.cluster_sim.accounts import (
     ACCOUNTS,
     DEFAULT,
+    ETCD_USER,
     OPERATOR,
     TEAMS,
     Account,
@@ -26,6 +28,7 @@ from comitia.cluster_sim.accounts import (
 )
 from comitia.cluster_sim.cluster import SimulatedCluster
 from comitia.cluster_sim.login_probes import LoginProbe
+from comitia.frontends.etcd.credentials import password_token
 from comitia.protocols.raft import Raft
 from comitia.service.replicated import ReplicatedService
 
@@ -244,8 +247,43 @@ def test_a_client_without_a_password_changes_nothing_while_the_users_load(simula
     simulated(scenario, seeds=1, nodes=1)
 
 
-def test_a_protocol_that_shows_no_log_serves_nobody_before_a_quorum(protected, monkeypatch) -> None:
+def test_a_lagging_member_does_not_add_the_password_of_the_file_again(protected) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
+        leader, id, _ = await roles(cluster)
+        with cluster.isolate(id):
+            await set_password(cluster, leader, DEFAULT, 1)
+            words = b"ACL SETUSER default >default-2".split()
+            adding = asyncio.create_task(redis_at(cluster, id).execute(*words))
+            await asyncio.sleep(0.02)
+        await adding
+        found = [await served(cluster, id, DEFAULT.probe(n), "redis") for n in range(3)]
+        assert found == [False, True, True]
+
+    protected(scenario)
+
+
+def test_users_of_etcd_with_the_names_of_teams_lock_nobody_out(protected) -> None:
+    async def scenario(cluster: SimulatedCluster) -> None:
+        token = password_token(*OPERATOR).decode()
+        etcd = EtcdClient(cluster.targets("etcd"), cluster.rng, token=token)
+        await set_password(cluster, 1, ETCD_USER, 0)
+        for name in (f"team{n}" for n in range(12)):
+            await set_password(cluster, 1, Account(name, ("etcd",), "+@etcd"), 0)
+            await etcd.call("auth/user/add", name=name, password="own")
+            assert (await etcd.call("auth/authenticate", name=name, password="own"))["token"]
+        assert await served(cluster, 1, DEFAULT.probe(0), "etcd")
+
+    protected(scenario, nodes=1)
+
+
+def test_a_protocol_that_shows_no_log_awaits_a_quorum_only_after_a_change(protected, monkeypatch):
+    async def scenario(cluster: SimulatedCluster) -> None:
+        await redis_at(cluster, 1).write(b"k", b"v")
+        await take_snapshot(cluster, 1)
+        await restart_alone(cluster, 1)
+        for port in "redis", "admin":
+            assert await served(cluster, 1, DEFAULT.probe(0), port), port
+        await start_all(cluster)
         await set_password(cluster, 1, DEFAULT, 1)
         await restart_alone(cluster, 1)
         await until(lambda: 1 in cluster.hosts())

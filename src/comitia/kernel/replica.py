@@ -231,7 +231,8 @@ class Replica(Sections):
         """Return the values in this node's log from the slot `after + 1` on, decided or not.
 
         After a restart, they include each value that was delivered, unless that was early or the
-        snapshot covers it.  With None, a restarted server admits no client until it has a quorum.
+        snapshot covers it.  With None, a server that restarts after a change of credentials admits
+        no client until it has a quorum.
         """
         return None
 

@@ -116,6 +116,8 @@ class Delivery(NodeState):
     def apply(self, slot: Slot, value: bytes) -> None:
         """Hand a decided value to the application."""
         assert slot > self.applied, f"slot {slot} delivered after {self.applied}"
+        if self.options.recovery is not None:
+            self.options.recovery.before_apply(value)
         self.application.apply(slot, value)
         self.applied = slot
         self.snapshots.compaction.applied_bytes += len(value)

@@ -21,6 +21,9 @@ class RecoveryObserver(Protocol):
     def on_loaded(self) -> None:
         """Called in the event loop, before the node meets its peers."""
 
+    def before_apply(self, value: bytes) -> None:
+        """Called before each entry."""
+
     def on_applied(self, slot: Slot, value: bytes) -> None:
         """Called after each entry."""
 

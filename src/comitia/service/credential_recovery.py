@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from pathlib import Path
 from typing import Protocol
 
 from comitia.kernel import Replica, Slot
@@ -24,6 +25,7 @@ from comitia.machines.credential_changes import CredentialChanges
 from comitia.machines.exactly_once import SessionTable
 from comitia.machines.state_machine import Command
 from comitia.service.outcome import FailedOutcomes, ReplyCallback
+from comitia.service.unchanged_credentials import UnchangedCredentials
 
 RETRY_S = 0.1
 """The pause between two read barriers."""
@@ -57,6 +59,7 @@ class CredentialRecovery:
         self.on_change: list[Callable[[], None]] = []
         self._entries: dict[Slot, bytes] = {}  # those with changes, including duplicates
         self._node: Replica | None = None
+        self._unchanged: UnchangedCredentials | None = None  # if the protocol shows no log
         self._is_caught_up: Callable[[], bool] = lambda: True
 
     @property
@@ -69,9 +72,11 @@ class CredentialRecovery:
         """Whether the member may be applying changes that were made before its clients came."""
         return self.is_recovering or not self._is_caught_up()
 
-    def begin(self, node: Replica, is_caught_up: Callable[[], bool]) -> None:
+    def begin(self, node: Replica, directory: Path, is_caught_up: Callable[[], bool]) -> None:
         """Note that the state of `node` is about to be loaded."""
         self._node, self._is_caught_up, self.is_loading = node, is_caught_up, True
+        if node.stored_values(0) is None:
+            self._unchanged = UnchangedCredentials(directory)
         self._notify()
 
     def search_log(self, after: Slot) -> None:
@@ -79,7 +84,7 @@ class CredentialRecovery:
         assert self._node is not None
         self._entries, self.pending = {}, {}
         if (stored := self._node.stored_values(after)) is None:
-            self.lacks_log = True
+            self.lacks_log = self._unchanged is None or not self._unchanged.exists()
             return
         values = [*stored]
         for slot, value in enumerate(values, after + 1):
@@ -97,9 +102,19 @@ class CredentialRecovery:
         self.is_loading = False
         self._notify()
 
+    def before_apply(self, value: bytes) -> None:
+        """Note on disk that `value` changes credentials, if the next start could not find it."""
+        if self._unchanged is not None and self.changes.of(value):
+            self._unchanged.remove()
+
+    def _note_unchanged(self) -> None:
+        if self._unchanged is not None and not self.lacks_log:
+            self._unchanged.create(self._sessions.machine.level)
+
     def on_applied(self, slot: Slot, value: bytes) -> None:
         """End the recovery after the last pending change, or where the decided log differs."""
         if not self._entries:
+            self._note_unchanged()
             return
         expected = self._entries.get(slot)
         differs = bool(self.changes.of(value)) if expected is None else value != expected
@@ -108,6 +123,8 @@ class CredentialRecovery:
 
     def on_installed(self, slot: Slot) -> None:
         """Search again, because a peer's snapshot of `slot` has replaced the state."""
+        if self._unchanged is not None:  # the protocol may forget that snapshot
+            self._unchanged.remove()
         is_newest = self._node is not None and slot == self._node.snapshot_slot
         if self._entries and is_newest:  # otherwise the next snapshot follows at once
             self.search_log(slot)
@@ -127,6 +144,7 @@ class CredentialRecovery:
 
     def _on_synced(self) -> None:
         self._end()
+        self._note_unchanged()
         self._is_caught_up = lambda: True
 
     async def _keep_syncing(self) -> None:

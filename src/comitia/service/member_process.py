@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import signal
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from comitia import extension
@@ -81,7 +82,7 @@ class ServerMember:
         if recovery is not None:
             node, peers = self.host.node, self.host.peers
             assert isinstance(node, Replica)
-            recovery.begin(node, lambda: peers.caught_up)
+            recovery.begin(node, Path(config.data), lambda: peers.caught_up)
         self._passwords = PasswordFile(config.password_file, self.server.protect)
         if (certificates := self.host.options.certificates) is not None:
             self.server.encrypt(certificates.clients, config.tls_optional)

@@ -100,10 +100,13 @@ class CredentialChecker:
             return known
         parts = token[len(PASSWORD_TOKEN) :].decode().partition(".")[::2]
         password, user = (bytes.fromhex(each).decode() for each in parts)
+        # The right password of etcd's own user of this name must not lock other users out.
+        own = self._machine.users.users.get(user or ROOT)
+        scope = f"{SERVICE} as {user or ROOT}" if anew and own and own.hashed else SERVICE
         user, backend = user or "default", self._backend
         right = backend.guard.right(SERVICE, user) if backend.guard.protected else AccessLevel.NONE
         least = AccessLevel.SERVICE if backend.usable >= 3 else AccessLevel.OPERATOR
-        if right < least or not backend.guard.verifies(user, password, host_of(client), "etcd"):
+        if right < least or not backend.guard.verifies(user, password, host_of(client), scope):
             return None
         self._rights[user] = right
         logins = self._logins.setdefault(client, {})

@@ -31,6 +31,8 @@ Args = Sequence[bytes]
 
 REMOVED = Failure("OOM not executed: parts of it were removed to make room: see 'maxmemory'")
 _CHANGED = Failure("ERR not executed: a client has changed the temporary key of this transaction")
+IF_NEW = b"?"
+"""Begins a rule that applies only if the log has not changed its user yet; from level 8 on."""
 ARRIVING = b"arriving"
 """The state of a client that begins to wait: see `await_`."""
 _MALFORMED = Failure("ERR malformed command of a member")
@@ -100,9 +102,10 @@ def set_user(db: Keyspace, args: Args) -> Reply:
     """
     databases = db.databases
     known = databases.users.get(args[1])
+    rules = [rule.removeprefix(IF_NEW) for rule in args[2:] if known is None or rule[:1] != IF_NEW]
     if known is None:
         known = DEFAULT_USER if args[1] == DEFAULT else AclUser(args[1])
-    databases.users = {**databases.users, args[1]: apply_rules(known, args[2:])}
+    databases.users = {**databases.users, args[1]: apply_rules(known, rules)}
     if known.everything and not databases.users[args[1]].everything:
         databases.coordination.demote(args[1])
     return OK

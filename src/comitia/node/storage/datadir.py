@@ -33,6 +33,8 @@ CODE: Final = "code"
 """Only for replicas with `--object`: the subdirectory with copies of the class's source."""
 EVENTS: Final = "events"
 """The history that `comitia events` shows: see `comitia.node.admin.event_log`."""
+UNCHANGED_CREDENTIALS: Final = "credentials-unchanged"
+"""Only if the protocol does not show its log: see `comitia.service.unchanged_credentials`."""
 DAMAGE: Final = "damage"
 """What is wrong or in doubt in this node's state: see `damage_record.py`."""
 CRASHES: Final = "crashes"
@@ -74,7 +76,7 @@ LOG: Final = "log"
 ENTRIES: Final = (
     LOCK, IDENTITY, SUCCESSOR, ADDRESS_BOOK, CLOCK, OPTIONS, EVENTS, DAMAGE, DAMAGED, REPAIR, WAL,
     SNAPSHOTS, EXECUTED, SOCKET, USERS, LOG, CRASHES, OBJECT, NEXT_IDENTITY, DISPLACED, ASIDE,
-    CODE,
+    CODE, UNCHANGED_CREDENTIALS,
 )  # fmt: skip
 """What the directory may contain besides the subdirectories of the services."""
 WRITTEN_IN_PLACE: Final = (LOCK, WAL, SNAPSHOTS, f"{WAL}/[0-9a-f]*{SEGMENT_SUFFIX}")

@@ -20,6 +20,8 @@ from comitia.machines.redis.acl import (
 )
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
+from comitia.machines.redis.key_access import ACL_LEVEL
+from comitia.machines.redis.transactions import IF_NEW
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service.replicated import ReplicatedService
 from comitia.system import random, time
@@ -73,7 +75,9 @@ def setuser(connection: ClientState, args: Args) -> Action:
     rules = [_with_hashed_password(rule) for rule in join_selectors(args[3:])]
     for rule in rules:
         check_names(connection.server.table, access.services, rule)
-    given = [*access.first_rules(name), *rules]
+    # Another member may have replaced the file's passwords, without this one knowing it yet.
+    condition = IF_NEW if connection.server.allows(ACL_LEVEL) else b""
+    given = [*(condition + rule for rule in access.first_rules(name)), *rules]
     known = access.all_users.get(name) or AclUser(name)
     try:
         user = apply_rules(known, rules)  # report errors before the command reaches the log
