@@ -122,7 +122,8 @@ def test_a_node_is_a_host_or_a_port_or_both() -> None:
 def test_a_service_is_found_where_this_machine_reaches_it(
     http: str, listeners: dict[str, str], expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    status = ClusterStatus({1: SimpleNamespace(outside=None, doors=listeners)}, {}, {1: http})
+    node = SimpleNamespace(outside=None, disk=None, led=True, leader=1, doors=listeners)
+    status = ClusterStatus({1: node}, {}, {1: http})
     monkeypatch.setattr(cluster_status, "poll_nodes", lambda nodes, **_: status)
     if expected.startswith("n1"):
         with pytest.raises(ClusterUnreachable, match=expected):
