@@ -21,6 +21,7 @@ from line_scenarios import (
 )
 
 from comitia.bft.transfer_times import TransferTimes
+from comitia.clients.redis import RedisConnection
 from comitia.node.delivery import Delivery
 from comitia.node.transport import frames
 from comitia.node.transport.in_flight import InFlight
@@ -95,6 +96,31 @@ def test_a_large_write_times_out_soon_after_its_data_has_stopped_moving():
         assert (await write).startswith("UNKNOWN") and now() - began_s < 3.5
 
     check_scenario(scenario)
+
+
+@each_log
+@pytest.mark.parametrize("fault", ["leader dies", "follower pauses", "line slows down"])
+@pytest.mark.campaign
+def test_a_fault_in_the_middle_of_a_transfer_neither_loses_nor_doubles_a_write(protocol, fault):
+    async def scenario(cluster):
+        leader, member = cluster.leader(), follower_of(cluster)
+        await Client(cluster, member).write(3, MB)  # the fragments grow on the fast line
+        set_lines(cluster, 10, local_clients=True)
+        redis = await RedisConnection.open(cluster.address("redis", member), 60)
+        write = asyncio.create_task(redis.execute([b"APPEND", b"text", bytes(MB)]))
+        await asyncio.sleep(1.3)
+        if fault == "leader dies":
+            cluster.kill(leader)
+        elif fault == "follower pauses":
+            cluster.kill(max({*cluster.ids} - {leader, member}))
+            cluster.pause(member, 4)
+        else:
+            set_lines(cluster, 2, local_clients=True)
+        assert await write == [MB]
+        assert await redis.execute([b"APPEND", b"text", b"."]) == [MB + 1]
+
+    settings = {"timeout_ms": 6000} if fault == "follower pauses" else {}
+    check_scenario(scenario, protocol, **settings)
 
 
 async def catch_up(cluster):

@@ -226,8 +226,9 @@ def test_who_is_waited_for(
     node.leader_id = leader
     links = SimpleNamespace(
         byzantine=False,
-        is_congested_from=arriving.__contains__,
-        is_congested=lambda id: id in arriving or id in taking,
+        peer_is_sending=arriving.__contains__,
+        is_congested_from=lambda id: False,
+        is_congested=taking.__contains__,
         peer_is_busy=writing.__contains__,
     )
     host = cast(

@@ -50,7 +50,7 @@ class Registry:
         self.id = id
         self.node: Any = PROTOCOL.make(id, (1, 2, 3))
         self.now, self.applied, self.knows_cluster_time = 1_000_000, 0, True
-        self.peers = SimpleNamespace(common_level=LEVEL, feature_levels={})
+        self.peers = SimpleNamespace(common_level=LEVEL, feature_levels={}, is_congested=False)
         self.asked: deque[Change] = deque()
         self.values: dict[bytes, bytes] = {}
         self.behind: Failure | None = None

@@ -37,12 +37,13 @@ from comitia.bft.request_cost import EXCESSIVE
 from comitia.bft.transfer_times import TransferTimer, TransferTimes
 from comitia.kernel import NodeId
 from comitia.kernel.codec import MALFORMED
+from comitia.kernel.replica import SLOWEST_BYTES_A_MS
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.flow_control import SLOWEST_BYTES_A_MS, FlowControl
+from comitia.node.flow_control import FlowControl
 from comitia.node.transport import frames
 from comitia.node.transport.links import PeerLinks
 from comitia.protocols.pbft.limits import LARGEST_BATCH, LARGEST_OPERATION

@@ -83,6 +83,10 @@ class Out:
         """
         return False
 
+    def is_congested(self, peer: NodeId) -> bool:
+        """Like `is_arriving`, but whether bulk data fills a slow line to or from `peer`."""
+        return False
+
     def send(self, to: NodeId, message: Message) -> None:
         """Send `message` to node `to`, once this node's durable state is written to disk.
 

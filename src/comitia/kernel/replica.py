@@ -35,6 +35,8 @@ BYTES_A_MS: Final = 4 << 10
 It sizes budgets and first timeouts.  A slower line causes no copies, because a host sends no large
 message that its connection still carries (`comitia.node.transport.in_flight`).
 """
+SLOWEST_BYTES_A_MS: Final = 128
+"""A large command's timeout grows at most by the time of its copies at this rate, 1 Mbit/s."""
 MAX_READS: Final = 1024
 """The most `Read` requests that may wait on one member; a host sends one for each turn."""
 

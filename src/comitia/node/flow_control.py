@@ -24,8 +24,6 @@ hears nothing during both, so twice `TARGET_WORK_S` must stay well below the ele
 INITIAL_IN_FLIGHT_BYTES = 128 << 10
 """The limit until the member has measured how fast it executes commands."""
 TICK_S = 0.1
-SLOWEST_BYTES_A_MS = 128
-"""A large command's timeout grows at most by the time of its copies at this rate, 1 Mbit/s."""
 
 
 class FlowControl:

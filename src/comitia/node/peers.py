@@ -203,6 +203,11 @@ class Peers:
         return any(links.peer_is_sending(id) or links.peer_is_receiving(id) for id in self._members)
 
     @property
+    def is_congested(self) -> bool:
+        """Whether bulk data fills a slow line between this member and another."""
+        return any(map(self._links.is_congested, self._members))
+
+    @property
     def round_trip_ms(self) -> float:
         """Return the shortest round-trip time to any peer, in ms; 0 if none has been measured."""
         return min(self._links.rtt_ms.values(), default=0.0)

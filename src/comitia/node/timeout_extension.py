@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from comitia.kernel import Replica
+from comitia.kernel import NodeId, Replica
 from comitia.node.local_node import LocalNode
 from comitia.node.storage.durable_state import Storage
 from comitia.node.transport.links import PeerLinks
@@ -58,5 +58,9 @@ def should_postpone(
     if links.byzantine:
         return False  # a peer that sends byte by byte would never time out
     if node.leader not in (None, local.id):
-        return links.is_congested_from(node.leader) or links.peer_is_busy(node.leader)
-    return any(links.is_congested(peer) or links.peer_is_busy(peer) for peer in local.view.voters)
+        return links.is_congested_from(node.leader) or _is_active(links, node.leader)
+    return any(links.is_congested(peer) or _is_active(links, peer) for peer in local.view.voters)
+
+
+def _is_active(links: PeerLinks, peer: NodeId) -> bool:
+    return links.peer_is_sending(peer) or links.peer_is_busy(peer)

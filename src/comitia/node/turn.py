@@ -71,6 +71,9 @@ class Turn(Out):
     def is_arriving(self, src: NodeId) -> bool:
         return self._host.links.peer_is_sending(src)
 
+    def is_congested(self, peer: NodeId) -> bool:
+        return self._host.links.is_congested(peer)
+
     def send(self, to: NodeId, message: Message) -> None:
         self._messages.append((self._host.post, (to, message)))
 

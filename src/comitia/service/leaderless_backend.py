@@ -18,6 +18,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
+from comitia.quorums.rules import can_serve, system_in
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies
 from comitia.service.local_member import is_member
 from comitia.service.outcome import (
@@ -38,6 +39,9 @@ COMMANDS_PER_TURN = 10
 """How many commands of one client are requested before the next client has its turn."""
 LATE_REPLY_MS = 60_000
 """A request that has timed out and is never answered still counts as in flight for this long."""
+MAX_EXTENSION_MS = 120_000
+"""How much later commands may time out on a congested line.  It cannot follow a command's size,
+because every command also moves the stored value."""
 CHECK_S = 0.25
 """How often the member searches for expired keys."""
 
@@ -138,6 +142,7 @@ class LeaderlessBackend(BaseService):
         self._answered: list[PendingCall] = []  # calls whose next reply has arrived
         self._token = 0
         self._last_answer_ms = 0  # the time of the protocol's last answer
+        self._congested_ms: int | None = None  # when a line to a member was last congested
         self._expiry_timer = PeriodicTimer(lambda: CHECK_S, self.expire_keys)
 
     def attach(self, host: HostAPI) -> None:
@@ -302,6 +307,10 @@ class LeaderlessBackend(BaseService):
     def tick(self, now_ms: int) -> None:
         """Time out the commands that have waited too long."""
         cutoff_ms = self.intake.cutoff_ms(now_ms)
+        if self.host.peers.is_congested and self._has_quorums():
+            self._congested_ms = now_ms
+        if self._congested_ms is not None and self._congested_ms > cutoff_ms:
+            cutoff_ms -= MAX_EXTENSION_MS
         for token, (call, index, since_ms) in list(self._in_flight.items()):
             if since_ms > cutoff_ms:
                 break  # tokens are ordered by time
@@ -318,6 +327,11 @@ class LeaderlessBackend(BaseService):
         ]:
             del self._timed_out[token]
         self._send_replies()
+
+    def _has_quorums(self) -> bool:
+        """Return whether enough members answer for both phases of a request."""
+        host = self.host
+        return can_serve(system_in(host.view), {host.id, *host.peers.recent_reports})
 
     def expire_keys(self) -> None:
         """Submit commands that delete expired keys, which would otherwise stay until a client

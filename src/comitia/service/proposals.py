@@ -23,6 +23,7 @@ import msgspec
 from comitia.kernel import NodeId, Propose, Record
 from comitia.kernel.codec import MALFORMED
 from comitia.kernel.coverage_marks import mark
+from comitia.kernel.replica import SLOWEST_BYTES_A_MS
 from comitia.machines.exactly_once import (
     Batch,
     BatchStatus,
@@ -32,7 +33,7 @@ from comitia.machines.exactly_once import (
 )
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command, RenewalClassifier
-from comitia.node.flow_control import SLOWEST_BYTES_A_MS, TICK_S, FlowControl
+from comitia.node.flow_control import TICK_S, FlowControl
 from comitia.node.transport.in_flight import LARGE_BYTES
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.gathering import Gathering

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from caspaxos_mutants import AppliesAChangeTwice, ReusesItsBallot
-from caspaxos_world import Story
+from caspaxos_world import Story, Voice
 
 from comitia.protocols.caspaxos.messages import Accept, Accepted, Prepare, Promised
 from comitia.protocols.caspaxos.node import CasPaxos
@@ -144,11 +144,16 @@ def test_r_ballot_reuse_an_accept_without_an_answer_never_lends_its_ballot_to_an
         states_of_a_ballot(ReusesItsBallot)
 
 
-@pytest.mark.parametrize(("size", "factors"), [(100, [1] * 5), (100_000, [1, 2, 4, 8, 8])])
-def test_the_timeout_of_a_round_grows_only_for_a_large_value(size: int, factors: list[int]) -> None:
-    story = Story((1, 2, 3))
-    story.change(1, b"=" + bytes(size))
-    for factor in factors:
-        story.run(lambda src, to, message: isinstance(message, Accept) and to != 1)
-        assert story.timers[1, "retry k"][0] == factor * story.nodes[1].retry_ms[0]
-        story.ring(1, "retry k")
+@pytest.mark.parametrize(("congested", "timeouts"), [({2}, [1, 1]), ({3}, [7, 13])])
+def test_only_a_silent_congested_acceptor_postpones_a_retry_and_not_for_ever(
+    monkeypatch: pytest.MonkeyPatch, congested: set[int], timeouts: list[int]
+) -> None:
+    monkeypatch.setattr(Voice, "is_congested", lambda self, peer: peer in congested)
+    story = Story((1, 2, 3, 4))
+    story.change(1, b"+1")
+    for tries, count in enumerate(timeouts, 1):
+        story.run(lambda src, to, message: to > 2)
+        for _ in range(count):
+            assert story.nodes[1].operations[b"k"].tries == tries
+            story.ring(1, "retry k")
+    assert story.nodes[1].operations[b"k"].tries == 3

@@ -354,10 +354,9 @@ class PeerLinks:
         return outbound is not None and is_recent(outbound.last_keepalive_s)
 
     def is_congested_from(self, peer: NodeId) -> bool:
-        """Return whether bulk data from `peer` is arriving, or may fill a slow line's queue."""
+        """Return whether bulk data from `peer` may fill a slow line's queue."""
         inbound, now_s = self._inbound.get(peer), asyncio.get_running_loop().time()
-        is_queued = inbound is not None and now_s < inbound.congested_until_s
-        return is_queued or self.peer_is_sending(peer)
+        return inbound is not None and now_s < inbound.congested_until_s
 
     def is_congested(self, peer: NodeId) -> bool:
         """Like `is_congested_from`, for both directions."""

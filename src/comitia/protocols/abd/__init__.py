@@ -41,6 +41,8 @@ PROTOCOL = Protocol(
         else messages.WriteRegister(token, key.encode(), value if verb == "write" else None)
     ),
     verbs=("read", "write", "delete"),
+    # Any answer to a repeated Query will do, although the register may change between them.
+    repetition_key=lambda message: message.number if isinstance(message, messages.Held) else None,
     stress={"retry_ms": ((100, 200), (200, 400))},
     mixed={"retry_ms": ((100, 200), (200, 400), (400, 800))},
     models=(models.writers,),

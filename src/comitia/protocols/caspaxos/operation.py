@@ -49,6 +49,8 @@ class Operation(Record):
     """Every ballot in which this batch changed the state, each with its replies."""
     replies: tuple[object, ...] = ()
     tries: int = 0
+    postponed_ms: int = 0
+    """For at least how long congestion has postponed the next try."""
 
     @property
     def collecting(self) -> bool:

@@ -8,6 +8,7 @@ round.  The proposer applies a batch in order, and the acceptors store only the 
 from __future__ import annotations
 
 from comitia.kernel import ZERO, Ballot, NodeId, Out, Request, Table, Timer, received, replace
+from comitia.kernel.replica import SLOWEST_BYTES_A_MS
 from comitia.protocols.caspaxos.acceptor import FRESH
 from comitia.protocols.caspaxos.messages import (
     Accept,
@@ -32,8 +33,9 @@ from comitia.protocols.caspaxos.section import Section
 from comitia.protocols.caspaxos.state import CONFIGURATION_KEY, Cached
 
 BACKOFF_DOUBLINGS = 6
-PROMPT_BYTES = 16 << 10
-"""The timeout of a round can double once for a value of this size, twice for double that, etc."""
+CONGESTION_WAIT_MS = 3_000
+"""How long a first try waits for answers behind bulk data of unknown size; later tries double it.
+"""
 
 
 class Proposer(Section):
@@ -102,31 +104,45 @@ class Proposer(Section):
             promises=frozenset(),
             refusals=frozenset(),
             tries=operation.tries + 1,
+            postponed_ms=0,
         )
         self.operations = self.operations.set(key, operation)
         out.broadcast(self.system, Prepare(key, ballot, self.age))
-        out.set_timer(_timer(key), after=self.retry_after_ms(key, operation))
-
-    def retry_after_ms(self, key: Key, operation: Operation) -> tuple[int, int]:
-        """Return the timeout of a phase, which for a large value doubles with each try.
-
-        A retry has a new ballot, so it is no copy that a host could suppress.  It voids the answers
-        in flight, and with a fixed timeout no round would ever end on a slow line.
-        """
-        if not operation.tries:
-            return self.retry_ms
-        stored = self.registers.get(key, FRESH).state
-        size = max(len(operation.state.value or b""), len(stored.value or b""))
-        doublings = min(operation.tries - 1, (size // PROMPT_BYTES).bit_length(), BACKOFF_DOUBLINGS)
-        return self.retry_ms[0] << doublings, self.retry_ms[1] << doublings
+        out.set_timer(_timer(key), after=self.retry_ms)
 
     def on_retry(self, key: Key, out: Out) -> None:
         """Retry the operation on `key`: no quorum has answered in time, or the backoff after a
         conflict has ended.
         """
         operation = self.operations.get(key)
-        if operation is not None:
+        if operation is None:
+            return
+        if operation.postponed_ms < self.congestion_wait_ms(key, operation, out):
+            postponed_ms = operation.postponed_ms + max(self.retry_ms[0], 1)
+            operation = replace(operation, postponed_ms=postponed_ms)
+            self.operations = self.operations.set(key, operation)
+            out.set_timer(_timer(key), after=self.retry_ms)
+        else:
             self.prepare(key, operation, out)
+
+    def congestion_wait_ms(self, key: Key, operation: Operation, out: Out) -> int:
+        """Return for how long the next try may be postponed, because a slow line is congested.
+
+        A retry has a new ballot, so it is no copy that a host could suppress.  It voids the answers
+        in flight, a competitor's too, and with a fixed timeout no round would ever end.
+        """
+        congested = {id for id in self.system if out.is_congested(id)}
+        if not congested:
+            return 0
+        stored = self.registers.get(key, FRESH).state
+        size = max(len(operation.state.value or b""), len(stored.value or b""))
+        round_ms = 2 * size * len(set(self.system)) // SLOWEST_BYTES_A_MS
+        if operation.refusals:  # the first conflict may only show an outdated ballot
+            return round_ms if operation.tries > 1 and round_ms > self.retry_ms[0] else 0
+        promised = {acceptor for acceptor, _, _ in operation.promises}
+        if congested <= (promised if operation.phase == PREPARING else operation.votes):
+            return 0
+        return round_ms + (CONGESTION_WAIT_MS << _doublings(operation))
 
     def asked(self, message: Promised | Accepted | Conflict, *phases: str) -> Operation | None:
         """Return the operation in flight that the acceptor's reply `message` belongs to.
@@ -189,7 +205,7 @@ class Proposer(Section):
         )
         self.operations = self.operations.set(key, operation)
         out.broadcast(self.system, Accept(key, ballot, state, following, self.age))
-        out.set_timer(_timer(key), after=self.retry_after_ms(key, operation))
+        out.set_timer(_timer(key), after=self.retry_ms)
 
     def apply(
         self, batch: tuple[Request, ...], value: bytes | None
@@ -278,7 +294,7 @@ class Proposer(Section):
         if not hope:
             operation = replace(operation, phase=WAITING)
         low, high = self.backoff_ms
-        longer = 1 << min(max(operation.tries - 1, 0), BACKOFF_DOUBLINGS)
+        longer = 1 << _doublings(operation)
         out.set_timer(_timer(message.key), after=(low, high * longer))
         self.operations = self.operations.set(message.key, operation)
 
@@ -295,6 +311,10 @@ class Proposer(Section):
                 out.cancel_timer(_timer(key))
             elif operation.phase != WAITING:
                 self.prepare(key, operation, out)
+
+
+def _doublings(operation: Operation) -> int:
+    return min(max(operation.tries - 1, 0), BACKOFF_DOUBLINGS)
 
 
 def _timer(key: Key) -> Timer:
