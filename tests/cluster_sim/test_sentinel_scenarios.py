@@ -2,6 +2,9 @@
 
 import asyncio
 import contextlib
+from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from line_scenarios import check_scenario, now
@@ -10,8 +13,13 @@ from scenario_helpers import roles
 
 from comitia.clients.redis import RedisConnection
 from comitia.cluster_sim.disk import Fullness
-from comitia.frontends.redis.member_addresses import GUESS_S
+from comitia.frontends.redis import connection
+from comitia.frontends.redis.member_addresses import GUESS_S, ReplicationView
+from comitia.frontends.redis.outages import RefusalClock
+from comitia.frontends.redis.subscriptions import Subscriptions
+from comitia.service.outcome import Reason
 from comitia.service.server import CATCH_UP_S
+from comitia.sim.mutants import edited
 
 pytestmark = pytest.mark.slow
 ASK = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"
@@ -164,16 +172,24 @@ def test_ordinary_elections_disconnect_nobody(election_timeout_ms):
 def test_without_a_majority_clients_reconnect_rarely_and_stale_reads_go_on():
     async def scenario(cluster):
         id, *others = await roles(cluster)
-        writer, mixed = Client(cluster, id), Client(cluster, id)
+        writer, mixed, pipelined = (Client(cluster, id) for _ in range(3))
         await mixed.call("SET k v")
+
+        async def read_beside_local_commands():
+            for _ in range(6):
+                assert await pipelined.call("CLIENT ID", "GET k") == b"v"
+                await pipelined.call("SET k v")
+
         for other in others:
             cluster.kill(other)
-        _, replies = await asyncio.gather(
-            writer.repeat(120, "SET k v"), mixed.repeat(120, "SET k v", "GET k")
+        _, replies, _ = await asyncio.gather(
+            writer.repeat(120, "SET k v"),
+            mixed.repeat(120, "SET k v", "GET k"),
+            read_beside_local_commands(),
         )
         assert 3 <= writer.disconnections <= 6
         assert replies >= {"v", "CLUSTERDOWN"}
-        assert not mixed.disconnections
+        assert mixed.disconnections == pipelined.disconnections == 0
         assert await writer.call("GET k") == b"v"
         for other in others:
             cluster.start(other)
@@ -246,3 +262,64 @@ def test_a_member_that_can_name_nobody_closes_instead_of_answering():
             assert not await Client(cluster, id).has_quorum()
 
     check_scenario(scenario)
+
+
+def test_refusals_in_a_row_show_an_outage_of_which_the_member_does_not_know():
+    clock = RefusalClock(SimpleNamespace(outage_since_s=None, election_s=2), connected_s=1)
+    assert not clock.note_refusal(Reason.NO_ANSWER, sent_s=10, served_s=5)
+    assert not clock.note_refusal(Reason.NO_ANSWER, sent_s=20, served_s=15)
+    assert clock.note_refusal(Reason.NO_ANSWER, sent_s=23, served_s=15)
+
+
+def test_a_client_that_comes_late_in_an_outage_leaves_after_half_a_minute():
+    clock = RefusalClock(SimpleNamespace(outage_since_s=1, election_s=2), connected_s=1000)
+    assert not clock.note_refusal(Reason.NO_LEADER, sent_s=1029, served_s=0)
+    assert clock.note_refusal(Reason.NO_LEADER, sent_s=1031, served_s=0)
+
+
+FOLLOWER = partial(test_a_follower_that_is_cut_off_keeps_naming_its_leader, "raft")
+GUESS = partial(test_a_wrong_guess_does_not_last, "dead", "raft")
+LEADER = partial(test_a_leader_that_is_cut_off_answers_all_and_disconnects_whom_it_refuses, "raft")
+REFUSALS = test_refusals_in_a_row_show_an_outage_of_which_the_member_does_not_know
+BACKOFF = test_a_client_that_comes_late_in_an_outage_leaves_after_half_a_minute
+ELECTION = partial(test_ordinary_elections_disconnect_nobody, 2000)
+MINORITY = test_without_a_majority_clients_reconnect_rarely_and_stale_reads_go_on
+ONE_DISK = test_a_leader_that_cannot_write_names_its_successor
+ALL_DISKS = partial(test_nobody_is_disconnected_if_all_disks_are_full, 3)
+NOBODY = test_a_member_that_can_name_nobody_closes_instead_of_answering
+
+MUTANTS = {
+    RefusalClock: [
+        ("note_refusal", "self._cluster.election_s", "1", ELECTION),
+        ("note_refusal", "MAX_BACKOFF_S", "0", MINORITY),
+        ("note_refusal", "MAX_BACKOFF_S", "3600", BACKOFF),
+        ("note_refusal", "began_s, served_s,", "began_s,", MINORITY),
+        ("note_refusal", "served_s = self._connected_s", "pass", ONE_DISK),
+        ("note_refusal", "self._cluster.outage_since_s or ", "", LEADER),
+        ("note_refusal", "since_s or self._first_s", "since_s or sent_s", REFUSALS),
+        ("note_refusal", " or self._first_s < served_s", "", REFUSALS),
+    ],
+    ReplicationView: [
+        ("guess_master", "time.monotonic()", "0", GUESS),
+        ("_guesses", "return [last]", "pass", FOLLOWER),
+        ("_find_master", "if not takes_writes and", "if False and", ONE_DISK),
+    ],
+    connection.RedisConnection: [
+        ("_should_leave", " and self.nodes.another_may_serve", "", ALL_DISKS),
+        ("_send_refusals", "cork(self._transport)", "self._replies.clear()", LEADER),
+        ("_backend_replied", "self._served_s = self.last_s", "pass", MINORITY),
+        ("reject", "SILENCE_S", "0", NOBODY),
+    ],
+    Subscriptions: [("_announce_down", 'b"sdown" in pattern', "True", ONE_DISK)],
+}
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("owner", "method", "old", "new", "test"),
+    [(owner, *each) for owner in MUTANTS for each in MUTANTS[owner]],
+)
+def test_a_mutant_fails_its_scenario(owner, method, old, new, test):
+    mutant = replace(edited(old, getattr(owner, method), old, new), owner=owner)
+    with mutant.patched(), pytest.raises(AssertionError):
+        test()
