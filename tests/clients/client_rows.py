@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 from collections.abc import Callable
 from functools import cache, partial
 from math import inf
@@ -16,8 +17,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import etcd_balancer
+from database_servers import example
 from kazoo.client import KazooClient
-from redis.sentinel import Sentinel
 
 import comitia
 import comitia.coordination.backends.etcd
@@ -56,6 +57,9 @@ class Row(NamedTuple):
     """For how long the test watches the settled client."""
 
 
+SENTINEL_LINES = re.sub(
+    r"nodes =.*|leader\..*", "", example("services/applications.md", "sentinel")
+)
 numbers = itertools.count(1)
 
 
@@ -64,8 +68,9 @@ def joined(addresses):
 
 
 def sentinel(addresses):
-    nodes = [(at.host, at.port) for at in addresses]
-    return Sentinel(nodes, socket_timeout=5).master_for("mymaster").incr
+    names = {"nodes": [(at.host, at.port) for at in addresses]}
+    exec(SENTINEL_LINES, names)
+    return names["leader"].incr
 
 
 async def locks(scheme, addresses):
@@ -191,7 +196,7 @@ def sql(addresses, options=""):
 
 
 ROWS = {
-    "sentinel": Row(sentinel, "redis", 5),
+    "sentinel": Row(sentinel, "redis", 4),  # between its timeouts for masters and for sentinels
     "locks": Row(partial(locks, "comitia"), "redis", 2),
     "locks_on_etcd": Row(partial(locks, "etcd"), "etcd", 2),
     "locks_on_zookeeper": Row(partial(locks, "zookeeper"), "zookeeper", 3),

@@ -10,6 +10,7 @@ import contextlib
 import os
 import re
 import resource
+import shlex
 import signal
 import subprocess
 import sys
@@ -112,10 +113,21 @@ class Deployment:
         list(cluster.wait_until_served())
         self.bad = cluster.leader()
         self.ports = [cluster.ports[id] for id in dict.fromkeys([self.bad, *cluster.ids])]
+        self._add_user()
         (self.balancer,) = free_ports(1)
         (folder / "haproxy.cfg").write_text(self._lines("haproxy"))
         self._haproxy = self._spawn("haproxy", "-db", "-f", "haproxy.cfg")
         wait_for_port(self._haproxy, self.balancer)
+
+    def connect(self, index, **options):
+        tls = {"ssl": True, "ssl_ca_certs": str(self.folder / "certs/ca.crt")}
+        return redis.Redis(port=self.ports[index].redis, password=PASSWORD, **tls, **options)
+
+    def _add_user(self):
+        line = example(PAGE, "user").replace("PASSWORD", PASSWORD).replace("\\\n", "")
+        with self.connect(0) as operator:
+            operator.execute_command(*shlex.split(line)[1:])
+            assert operator.acl_dryrun("shop", "PUBLISH", "+switch-master", "") != b"OK"
 
     def _spawn(self, *command):
         process = self._stack.enter_context(subprocess.Popen(command, cwd=self.folder))
@@ -137,14 +149,13 @@ class Deployment:
             command = [sys.executable, f"{name}.py"]
             lines = BALANCED.get(client, "").format(port=self.balancer) or self._lines(client)
             text = lines + PYTHON_WORKERS
-        (self.folder / command[1]).write_text(text)
-        self.keys += (keys := [f"{name}-{number}" for number in range(WORKERS)])
+        (self.folder / command[1]).write_text(text.replace('"default"', '"shop"'))
+        self.keys += (keys := [f"shop:{name}-{number}" for number in range(WORKERS)])
         self._spawn(*command, *keys)
 
     def wait_until_all_are_served(self):
         """Wait until each worker has made `IN_A_ROW` more writes, the last ones without errors."""
-        tls = {"ssl": True, "ssl_ca_certs": str(self.folder / "certs/ca.crt")}
-        with redis.Redis(port=self.ports[-1].redis, password=PASSWORD, **tls) as good:
+        with self.connect(-1) as good:
 
             def reset():
                 with contextlib.suppress(redis.RedisError):
@@ -195,9 +206,7 @@ def check(deployment, clients, state):
 @pytest.mark.slow
 @pytest.mark.peer("haproxy")
 def test_a_pool_sees_the_disconnection_before_it_sends_the_next_command(deployment):
-    tls = {"ssl": True, "ssl_ca_certs": str(deployment.folder / "certs/ca.crt")}
-    port, never = deployment.ports[0].redis, Retry(NoBackoff(), 0)
-    with redis.Redis(port=port, password=PASSWORD, retry=never, socket_timeout=60, **tls) as client:
+    with deployment.connect(0, retry=Retry(NoBackoff(), 0), socket_timeout=60) as client:
         first = client.client_id()
         deployment.cannot_write()
 
