@@ -338,7 +338,7 @@ class ClientConnection(asyncio.Protocol):
         """Send `messages` that the client did not request, such as notifications.  If the client
         has left too much output unread, abort the connection instead.
         """
-        if self._transport is not None and not self._output_ended:
+        if self._transport is not None and not (self._output_ended or self._transport.is_closing()):
             if self._transport.get_write_buffer_size() > MAX_UNREAD_BYTES:
                 self._transport.abort()
             else:

@@ -161,6 +161,23 @@ def test_behind_a_snapshot_nobody_stays_who_may_have_missed_something(
     assert other.reply().endswith(b"1\r\n")
 
 
+@pytest.mark.heavy
+def test_a_slow_subscriber_gets_no_message_after_one_that_it_has_missed(
+    stage: Stage, connect: Callable[[], Peer]
+) -> None:
+    slow, writer = connect(), connect()
+    slow.call(b"SUBSCRIBE x\r\n")
+    for _ in range(count := 70):  # more than the sockets hold
+        assert writer.call(bulk_command([b"PUBLISH", b"x", bytes(100_000)])) == b":1\r\n"
+    later = SessionTable(Redis(LEVEL))
+    later.apply(encode_batch(Batch(3, 1, 1, 1, 0, [[b"PUBLISH", b"x", b"missed"]])))
+    stage.set(lambda cluster: stage.host.service.restore([*later.snapshot()]))
+    foreign(stage, "PUBLISH x 1")
+    for _ in range(count):
+        slow.reply()
+    assert slow._file.read() == b""
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["removed", "cut off"])
 def test_who_subscribes_is_not_left_at_a_member_that_hears_nothing(
