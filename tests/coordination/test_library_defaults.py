@@ -9,6 +9,7 @@ import ssl
 import threading
 
 import pytest
+import redis.asyncio
 from click.testing import CliRunner
 
 import comitia.sqlite
@@ -90,6 +91,13 @@ def test_a_client_trusts_only_the_named_authority_and_checks_the_host(
     )
     trusted = trusted if trusted == "system" else authorities / trusted / "n1/ca.crt"
     assert sends_data(client, host, authorities / issuer, trusted) == accepted
+
+
+def test_only_tls_needs_the_private_method_of_redis_py(monkeypatch):
+    monkeypatch.delattr(redis.asyncio.Connection, "_connection_arguments")
+    RedisConnectionPool(*servers_in("comitia://127.0.0.1:1"), 1)
+    with pytest.raises(comitia.Unsupported, match="would ignore ca="):
+        RedisConnectionPool(*servers_in("comitia://127.0.0.1:1?ca=system"), 1)
 
 
 @pytest.mark.slow

@@ -11,14 +11,13 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
-from comitia.coordination.errors import LoginRefused, ObjectClosed, Unreachable
+from comitia.coordination.errors import LoginRefused, ObjectClosed, Unreachable, Unsupported
 from comitia.coordination.url_parser import Endpoint
 
 MAX_IN_FLIGHT = 100
 """A backend lets further requests wait, because each takes a connection.  Renewals never wait."""
-
-# Private, so a version without it must fail at the import.
-_connection_arguments = redis.asyncio.Connection._connection_arguments
+_TLS_HOOK = "_connection_arguments"
+"""The method that `_TlsConnection` overrides; it is private, so a later redis-py may lack it."""
 
 
 class NoAnswer(Exception):
@@ -45,13 +44,16 @@ class _TlsConnection(redis.asyncio.SSLConnection):
         self._endpoint = server
 
     def _connection_arguments(self) -> dict[str, Any]:
-        return {**_connection_arguments(self), "ssl": self._endpoint.tls_context()}
+        plain = redis.asyncio.Connection._connection_arguments(self)
+        return {**plain, "ssl": self._endpoint.tls_context()}
 
 
 class RedisConnectionPool:
     """A pool of connections to one server, which grows on demand."""
 
     def __init__(self, server: Endpoint, timeout_s: float) -> None:
+        if server.authority is not None and not hasattr(redis.asyncio.Connection, _TLS_HOOK):
+            raise Unsupported(f"redis-py {redis.__version__} would ignore ca=; use an older one")
         self.server = server
         tls: dict[str, Any] = {"connection_class": _TlsConnection, "server": server}
         pool = redis.asyncio.ConnectionPool(
