@@ -112,3 +112,38 @@ def test_replicas_of_two_versions_replace_each_primary_and_supply_it_when_it_ret
     finally:
         gateway.stop()
         cluster.stop()
+
+
+@pytest.mark.campaign
+@pytest.mark.usefixtures("patience")
+@pytest.mark.parametrize("authenticator", ["signatures", "macs"])
+def test_a_primary_that_is_rolled_back_to_the_first_release_enters_the_next_view(
+    tmp_path: Path, authenticator: str
+) -> None:
+    options = f"members_ask=false,authenticator={authenticator}"
+    settings = {"protocol": "pbft", "options": options, "timeout_ms": "50000", "feature_level": "6"}
+    cluster = LocalCluster(tmp_path, Ports.free(4), settings)
+    older = program_of("8a83e0d", tmp_path)
+    gateway = LocalGateway(cluster, free_ports(1)[0])
+    client = redis.Redis(port=gateway.port, socket_timeout=60)
+
+    def has_one_primary() -> bool:
+        leaders = {status and status.leader for status in map(cluster.status, cluster.ids)}
+        return len(leaders) == 1 and None not in leaders
+
+    cluster.start_all()
+    try:
+        list(cluster.wait_until_served())
+        gateway.start()
+        gateway.wait_until_served()
+        assert client.incr("count") == 1
+        primary = cluster.leader()
+        cluster.kill(primary)
+        assert client.incr("count") == 2
+        cluster.programs[primary] = older
+        cluster.start(primary)
+        wait(has_one_primary, "the older replica in the new view")
+        assert client.incr("count") == 3
+    finally:
+        gateway.stop()
+        cluster.stop()

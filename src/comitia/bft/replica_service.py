@@ -239,6 +239,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         if isinstance(node, PbftReplica):
             self.agreement = self._keeper = RecordKeeper(host, node, self.machine, self)
             node.excludes_first_release = lambda: self.level >= DIGESTS_LEVEL
+            node.holds_first_release = lambda: 0 < self.feature_levels.held < DIGESTS_LEVEL
             self._signer = ReplySigner(node) if node.audits else None
             self._gathering = RequestGathering(
                 tick_s=node.options.status_ms / 1000,

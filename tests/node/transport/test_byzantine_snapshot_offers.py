@@ -6,10 +6,11 @@ import asyncio
 import shutil
 import threading
 from collections.abc import Callable
+from itertools import chain, repeat
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 
@@ -191,6 +192,32 @@ def test_a_liar_that_keeps_offering_the_same_snapshot_interrupts_no_download(
 
     asyncio.run(play())
     assert arrived == [(2, True)]
+
+
+def test_a_trickling_source_wins_no_trial_by_supplying_single_batches(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.STALLED_S", 1e6)
+    for name in ("transfer.WINDOW_BYTES", "transfer.TRIAL_BYTES", "sources.TRIAL_BYTES"):
+        monkeypatch.setattr(f"comitia.node.transport.snapshot_{name}", 4 * PIECE_BYTES)
+    arrived: list[Any] = []
+
+    async def play() -> None:
+        network, loop = network_in(tmp_path, arrived), asyncio.get_running_loop()
+        receiver, clock = network.members[1], loop.time
+        network.members[2].on_frame = Mock(wraps=network.members[2].on_frame)
+        network.members[2].on_frame.side_effect = chain([DEFAULT], repeat(None))  # one window
+        network.members[2].send(1, b"state", 7)
+        await until(lambda: network.members[2].on_frame.call_count > 4)
+        monkeypatch.setattr(loop, "time", lambda: clock() + 1000)
+        receiver._last_covered_slot = lambda: 1
+        network.members[3].send(1, b"state", 7)
+        await until(lambda: not network.members[3]._outgoing)
+        for each in network.members.values():
+            await each.close()
+
+    asyncio.run(play())
+    assert arrived == [(3, True)]
 
 
 def test_a_repeated_offer_repeats_pieces_only_if_they_were_lost(

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 from mutants_by_rule import dies_by
-from test_pbft_rules import replica
+from test_pbft_rules import pre_prepare, replica, votes
 from test_pbft_sizes import FRAME, LIMITS, World, change_view, large_proofs, prepare_only_at
 
 from comitia.kernel import Log, Map
 from comitia.kernel.limits import MAX_MESSAGE_BYTES
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft import messages as m
-from comitia.protocols.pbft.catch_up import INSTALL_TICKS
+from comitia.protocols.pbft.catch_up import INSTALL_TICKS, SOURCE_TICKS
 from comitia.protocols.pbft.lost_disk_recovery import MIN_VIEW_TICKS
 from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX
 from comitia.protocols.pbft.transfer_times import ALIVE_TICKS
@@ -62,6 +62,50 @@ def test_a_primary_gains_no_time_by_its_own_requests_or_by_trickling():
     assert extensions(world) == 0
 
 
+def relay(world, src, to, request):
+    """Let `to` execute `request`, by the messages of the normal case that `src` relays."""
+    chosen = pre_prepare((request,), 0, world.nodes[to].executed.sequence + 1)
+    quorum = *votes(m.Prepare, chosen, 3, 4), *votes(m.Commit, chosen, 1, 3, 4)
+    world.promises.clear()  # no replica has proposed it
+    world.deliver(*((src, to, each) for each in (m.Proposal(chosen, (request,)), *quorum)))
+    assert world.nodes[to].executed.sequence == chosen.sequence
+
+
+def no_op(timestamp):
+    return replica(1).signed(m.ClientRequest(1, timestamp, b""))
+
+
+@pytest.mark.parametrize(("serves_client", "remaining"), [(False, 40), (True, 30)])
+def test_a_primary_renews_no_extension_by_executing_its_own_requests(serves_client, remaining):
+    world = World(frame=MAX_MESSAGE_BYTES, members_ask=False)
+    world.tick()
+    long = [replica(-1).signed(m.ClientRequest(-1, number, bytes(MB))) for number in (1, 2)]
+    world.deliver((1, 2, no_op(1)), *((-1, 2, each) for each in long))
+    for _ in range(20):
+        world.fire(2, "view-change", settle=False)
+    if serves_client:
+        relay(world, 1, 2, long[0])
+    relay(world, 1, 2, no_op(1))
+    assert extensions(world) == remaining
+
+
+@pytest.mark.parametrize("is_supplier", [True, False], ids=["supplier", "primary"])
+def test_a_liar_that_trickles_the_normal_case_does_not_stay_the_only_sender(is_supplier):
+    world = World(frame=MAX_MESSAGE_BYTES)
+    node, suppliers = world.nodes[2], set()
+    world.ports[2].is_arriving = lambda src: src == 1
+    if is_supplier:
+        node.supplier = node.last_supplier = 1
+    for tick in range(1, 3 * SOURCE_TICKS):
+        for id, executed in ((1, 20), (3, 1000), (4, 1000)):
+            world.deliver((id, 2, m.Status(0, True, 0, executed, False, 1)))
+        if tick % 10 == 0:
+            relay(world, 1, 2, no_op(tick))
+        world.fire(2, "status", settle=False)
+        suppliers.add(node.supplier)
+    assert 3 in suppliers
+
+
 def test_the_extension_shrinks_again_on_a_fast_line():
     world = World(frame=MAX_MESSAGE_BYTES)
     world.nodes[3].line_doublings = 2
@@ -86,6 +130,16 @@ def test_a_liar_that_claims_the_first_release_gets_no_batches_once_that_is_refus
     world.propose(1, LONG)
     change_view(world, 1, 2, 3)
     assert all(map(m.omitted_digests, world.all_sent(m.AnyViewChange)))
+
+
+def test_view_changes_have_batches_while_a_rollback_to_the_first_release_is_possible():
+    world = World()
+    for node in world.nodes.values():
+        node.holds_first_release = lambda: True
+    world.tick()
+    world.propose(1, LONG)
+    change_view(world, 1, 2, 3)
+    assert not any(map(m.omitted_digests, world.all_sent(m.AnyViewChange)))
 
 
 def test_a_batch_is_fetched_from_one_replica_while_it_arrives():
@@ -117,6 +171,15 @@ def test_with_macs_the_supplier_s_batch_needs_an_equal_digest_of_another_member(
     assert not world.values(4)
     world.deliver((3, 4, true))
     assert world.values(4) == [LONG]
+
+
+def test_with_macs_empty_requests_count_against_the_bound_on_unconfirmed_batches():
+    world = World(authenticator="macs")
+    world.nodes[4].supplier = 1
+    for count, is_kept in ((LIMITS.batch_bytes // 16, False), (10, True)):
+        batch, vote = (m.ClientRequest(-1, 1, b""),) * count, m.Commit(0, 2, bytes(32), 1)
+        world.deliver((1, 4, m.CatchUp((m.Committed(batch, (vote,)),))))
+        assert bool(world.nodes[4].unconfirmed) == is_kept
 
 
 def test_with_macs_a_long_batch_that_only_the_primary_reports_is_proposed_again():
@@ -184,7 +247,7 @@ CASES = [
         test_only_a_running_primary_gets_time_for_the_copies_of_a_request,
     ),
     (
-        edited("a primary's requests extend its time", R.awaited_bytes, "client < 0", "True"),
+        edited("a primary's requests extend its time", R.earns_time, "client < 0", "True"),
         test_a_primary_gains_no_time_by_its_own_requests_or_by_trickling,
     ),
     (

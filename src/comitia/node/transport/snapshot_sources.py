@@ -23,17 +23,19 @@ class SourceTrials:
     """The trials for the snapshot that a node needs next."""
 
     def __init__(self) -> None:
-        self._covered: Slot | None = None
+        self._newest: Slot = 0  # of the offered snapshots
         self._began_s = 0.0
         self._losers: dict[NodeId, float] = {}  # with the end of each pause
 
-    def on_offer(self, covered: Slot, now_s: float) -> None:
-        """Start the clock, unless it runs already for a node that has the slots up to `covered`.
+    def on_offer(self, slot: Slot, covered: Slot, now_s: float) -> None:
+        """Note the offer of `slot`, and start the clock if `covered` includes all earlier offers.
 
-        So a source gains no time by beginning again, or by handing over to another liar.
+        So a source gains no time by beginning again, by handing over to another liar, or by
+        supplying single batches.
         """
-        if covered != self._covered:
-            self._covered, self._began_s, self._losers = covered, now_s, {}
+        if covered >= self._newest:
+            self._began_s, self._losers = now_s, {}
+        self._newest = max(self._newest, slot)
 
     def admits(self, src: NodeId, senders: Collection[NodeId], faults: int, now_s: float) -> bool:
         """Return whether `src` may begin a trial beside the other `senders`."""

@@ -444,7 +444,7 @@ class SnapshotTransfers:
         others = self._other_downloads(src, digest) if digest else {}
         if digest:
             self._links.throttle.frames.charge(src, SYNC_FRAMES)
-            self._trials.on_offer(self._last_covered_slot(), now_s)
+            self._trials.on_offer(snapshot.slot, self._last_covered_slot(), now_s)
         if others:
             peer = max(others, key=lambda id: others[id].received_bytes)
             if self._is_stalled(peer, others[peer]):

@@ -50,6 +50,8 @@ from comitia.protocols.pbft.messages import (
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import MEMBERSHIP_PREFIX, above, max_faulty
 
+MIN_REQUEST_BYTES = 64
+"""A correct request has a signature of this size; a liar's empty one takes memory too."""
 MAX_REPORTS_AHEAD = 1 << 12
 """How far beyond its last executed batch a replica records the reports of others."""
 
@@ -84,7 +86,7 @@ class Authenticators(Section):
                 continue
             if not may_report or sequence > last_executed + MAX_REPORTS_AHEAD:
                 continue
-            room -= batch_bytes(committed.batch)
+            room -= max(batch_bytes(committed.batch), MIN_REQUEST_BYTES * len(committed.batch))
             is_kept = src == self.supplier and room >= 0
             if not is_next and not is_kept and src in self.commit_reports.get(sequence, ()):
                 continue  # a correct replica never changes its report

@@ -36,9 +36,15 @@ class BatchFetching(Section):
     """The host's function that says whether it refuses peers of version 1.0.0.  If so, neither a
     silent member nor a liar can make this replica send whole batches.
     """
+    holds_first_release: Callable[[], bool] = staticmethod(bool)
+    """The host's function that says whether a member may still be rolled back to 1.0.0.  It would
+    then refuse the NEW-VIEW, whatever it has reported before.
+    """
 
     @property
     def all_take_digests(self) -> bool:
+        if self.holds_first_release():
+            return False
         return self.excludes_first_release() or all(map(self.takes_digests.get, self.others))
 
     def send_fitting(self, to: tuple[NodeId, ...], message: AnyViewChange, out: Out) -> None:

@@ -68,6 +68,9 @@ class BatchSupply(Section):
             self.unsupplied_ticks = self.failed_suppliers = 0
         elif not stuck:
             self.note_supply()
+            # A liar may relay the normal case slowly, so that no `CatchUp` ever ends its turn.
+            if self.supplier != self.id and self.ticks - self.supplier_tick > 2 * SOURCE_TICKS:
+                self.change_supplier()
         else:
             self.unsupplied_ticks += 1
             if not self.may_still_arrive(self.next_sender(), self.unsupplied_ticks):
@@ -79,9 +82,11 @@ class BatchSupply(Section):
         if self.supplier not in (self.id, ALL_SUPPLY):
             return self.supplier
         primary, executed = self.primary_of(self.view), self.executed.sequence
-        _, reported = self.progress_reports.get(primary, (0, 0))
+        reports = {id: self.progress_reports.get(id, (0, 0))[1] for id in self.members}
+        far_ahead = [id for id, reported in reports.items() if reported >= self.low + self.window]
+        is_near = primary not in far_ahead and len(far_ahead) <= self.faults
         has_gap = max(self.accepted, default=0) > executed and executed + 1 not in self.accepted
-        follows = self.entered and not has_gap and reported < self.low + self.window
+        follows = self.entered and not has_gap and is_near
         return primary if follows else self.id
 
     def change_supplier(self) -> None:

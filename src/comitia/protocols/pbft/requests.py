@@ -277,7 +277,8 @@ class Requests(Section):
         if self.timed_request is not None and self.timed_request in self.waiting:
             return
         previous, self.timed_request = self.timed_request, None
-        if self.extension_ticks or self.line_doublings:
+        is_extended = self.extension_ticks or self.line_doublings
+        if is_extended and not (previous and self.keeps_extension(previous[0])):
             self.end_extension(has_failed=False)
         if self.waiting:
             self.timed_request = min(self.waiting.items(), key=lambda item: _arrival(item[1]))[0]

@@ -140,6 +140,12 @@ class Section(Proofs, ABC):
         """Let the expired timer run for another tick and return True, if a transfer may need it."""
 
     @abstractmethod
+    def keeps_extension(self, served: NodeId) -> bool:
+        """Does the used extension still count, after the timed request of `served` was executed?
+        If not, a primary could earn it again for each of hundreds of its own no-ops.
+        """
+
+    @abstractmethod
     def end_extension(self, has_failed: bool) -> None:
         """When the timer stops, adapt the next extension to what this one has needed."""
 

@@ -311,6 +311,7 @@ class State(Replica):
         # Time for large messages.
         self.arrival_ticks: Map[NodeId, int] = Map()  # when a part of one last came from each peer
         self.extension_ticks = 0  # by which the running timer was extended
+        self.extended_requests: tuple[Key, ...] = ()  # the long ones for which it was extended
         self.line_doublings = 0  # of the extension; they outlast the view changes
         self.timed_bytes = 0  # with such doublings: the size of `timed_request`
 

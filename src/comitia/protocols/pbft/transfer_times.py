@@ -12,7 +12,7 @@ change, and stays so until requests need much less.
 from __future__ import annotations
 
 from comitia.kernel import NodeId, Out
-from comitia.protocols.pbft.messages import size_of
+from comitia.protocols.pbft.messages import LONG_BYTES, size_of
 from comitia.protocols.pbft.section import Section
 
 GAP_TICKS = 2
@@ -45,14 +45,18 @@ class TransferTimes(Section):
         longest = self.transfer_ticks(self.limits.batch_bytes) << self.line_doublings
         return waited_ticks < GAP_TICKS or (self.is_arriving(peer) and waited_ticks < longest)
 
+    def earns_time(self, client: NodeId) -> bool:
+        """Do the requests of `client` extend the timer?  Those of a faulty primary must not."""
+        return client < 0 or client == self.id or self.options.members_ask
+
     def awaited_bytes(self) -> int:
         """Return the bytes that each backup needs before the timer can stop; at most a batch."""
         if self.entered:
-            # A primary must not gain time by requests of its own.  This replica's travel twice.
+            # This replica's own requests travel twice.
             size = sum(
                 size_of(request) * (2 if client == self.id else 1)
                 for (client, _), (_, request) in self.waiting.items()
-                if client < 0 or client == self.id or self.options.members_ask
+                if self.earns_time(client)
             )
         else:
             size = self.new_view_bytes()
@@ -80,12 +84,21 @@ class TransferTimes(Section):
         if self.extension_ticks >= allowed or not self.is_alive(self.primary_of(self.view)):
             return False
         self.extension_ticks += 1
+        self.extended_requests = tuple(
+            key
+            for key, (_, request) in self.waiting.items()
+            if size_of(request) > LONG_BYTES and self.earns_time(request.client)
+        )
         out.set_timer("view-change", after=(self.options.status_ms, self.options.status_ms))
         return True
 
     def awaits_transfer(self) -> bool:
         is_late = self.extension_ticks or self.consecutive_view_changes
         return bool(is_late and self.allowed_extension())
+
+    def keeps_extension(self, served: NodeId) -> bool:
+        long = self.extended_requests
+        return not self.earns_time(served) and bool(long) and all(map(self.waiting.get, long))
 
     def end_extension(self, has_failed: bool) -> None:
         if has_failed and 0 < self.allowed_extension() < 2 * self.extension_ticks:
@@ -95,3 +108,4 @@ class TransferTimes(Section):
             if 4 * self.extension_ticks < needed << self.line_doublings:
                 self.line_doublings -= 1
         self.extension_ticks = self.timed_bytes = 0
+        self.extended_requests = ()
