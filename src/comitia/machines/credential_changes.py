@@ -51,6 +51,7 @@ class CredentialChanges:
         for name, (_, owner) in self._owners.items():
             if name in value:
                 for word in owner.credential_words:
-                    if word in value:
+                    # The search for one byte is vectorized, and so far cheaper than for a word.
+                    if not word or (word[0] in value and word in value):
                         return True
         return False
