@@ -16,7 +16,7 @@ from comitia.node.transport import frames
 from comitia.node.transport.frames import FRAGMENT, MESSAGE, FrameError, FrameReader, frame
 from comitia.node.transport.in_flight import MAX_HOLD_S, MAX_TRACKED
 from comitia.node.transport.links import PeerLinks
-from comitia.node.transport.peer_connection import OutboundConnection
+from comitia.node.transport.peer_connection import InboundConnection, OutboundConnection
 from comitia.node.transport.send_queue import QueuedFrame, SendQueue
 
 LARGE = bytes(2000)
@@ -143,5 +143,21 @@ def test_a_peer_that_reads_without_acknowledging_fills_a_bounded_record():
         await asyncio.sleep(1)
         peer.connection.ping(b"")
         assert not peer.connection.in_flight._groups
+
+    run(main())
+
+
+@pytest.mark.parametrize(("read_s", "is_slow"), [(0.001, False), (0.03, True)])
+def test_after_idle_time_only_a_slow_frame_causes_a_keepalive(read_s, is_slow):
+    async def main():
+        inbound = InboundConnection(Mock())
+        inbound.src = 2
+        inbound.transport = Mock(is_closing=lambda: False, get_write_buffer_size=lambda: 0)
+        inbound.data_received(frame(frames.PING, bytes(8)))
+        await asyncio.sleep(1)
+        for start in range(0, len(WHOLE), 1000):
+            inbound.data_received(WHOLE[start : start + 1000])
+            await asyncio.sleep(read_s)
+        assert inbound.transport.write.call_count == 1 + is_slow
 
     run(main())

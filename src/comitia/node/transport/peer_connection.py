@@ -325,6 +325,10 @@ class InboundConnection(PeerConnection):
         if not self._reader.unfinished:
             self._keepalive_sent_s, self._frame_reads = self.last_received_s, 0
             return
+        if not self._frame_reads:
+            # The peer takes a keepalive for a slow line, so idle time alone must not cause one.
+            earliest_s = self.last_received_s - KEEPALIVE_INTERVAL_S / 2
+            self._keepalive_sent_s = max(self._keepalive_sent_s, earliest_s)
         self._measure_frame()
         self.partial_frame_s = self.last_received_s
         if self.last_received_s - self._keepalive_sent_s > KEEPALIVE_INTERVAL_S:
