@@ -195,7 +195,7 @@ def test_a_ping_that_waited_behind_something_large_does_not_tell_how_far_a_peer_
         links = SimpleNamespace(on_pong=lambda peer, rtt_s: told.append(rtt_s))
         outbound = OutboundConnection(cast(Any, links), 2)
         outbound.transport = cast(Any, links)
-        now_us = int(asyncio.get_running_loop().time() * 1e6)
+        now_us = int(asyncio.get_running_loop().time() * 1e6) // 2 * 2  # odd ones measure nothing
         sent_us = [now_us - 3000, now_us - 2000, now_us + 1_000_000]
         one, two, three = (frames.frame(frames.PONG, each.to_bytes(8, "big")) for each in sent_us)
         for answer in (one, one, two, three):
