@@ -10,11 +10,13 @@ from comitia import protocols
 from comitia.kernel import Protocol
 from comitia.kernel.stable_state import StableCodec
 from comitia.kernel.uniformity import Free
-from comitia.sim.run import Settings, build
+from comitia.sim.run import Settings, build, simulate
 
 VOTERS = (1, 2, 3, 4)
 SERVABLE = ("abd", "caspaxos", "multipaxos", "pbft", "raft", "viewstamped", "zab")
 FROM_THE_PROGRAM = {"keys", "permits", "transition"}
+NOT_DRAWN = {"bandwidth_mbit"}
+"""This simulator has no bandwidth, and a further draw would change the run of every seed."""
 
 
 @pytest.fixture(params=SERVABLE)
@@ -61,7 +63,14 @@ def test_simulated_members_differ_in_exactly_the_free_options(protocol):
         first, *others = (protocol.option_values(sim.make_node(id, {})) for id in sim.hosts)
         differing |= {name for other in others for name in first if other[name] != first[name]}
     free = {name for name, rule in protocol.uniformity.items() if isinstance(rule, Free)}
-    assert differing == free - FROM_THE_PROGRAM - set(protocol.server_options)
+    assert differing == free - FROM_THE_PROGRAM - NOT_DRAWN - set(protocol.server_options)
+
+
+@pytest.mark.slow
+def test_pbft_replicas_may_assume_different_bandwidths():
+    pbft = protocols.load("pbft")
+    mixed = replace(pbft, mixed={**pbft.mixed, "bandwidth_mbit": (1, 1000)})
+    assert [simulate(mixed, seed).failure for seed in range(6)] == [None] * 6
 
 
 def test_a_given_option_overrules_the_drawn_ones_that_contradict_it():
