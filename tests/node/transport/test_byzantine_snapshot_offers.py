@@ -297,6 +297,28 @@ def test_who_needed_no_snapshot_is_sent_the_next_that_it_needs(tmp_path: Path) -
     assert arrived == [(3, True)]
 
 
+def test_an_ignored_offer_is_repeated_on_a_new_connection_only_on_request(tmp_path: Path) -> None:
+    arrived: list[Any] = []
+
+    async def play() -> None:
+        network = network_in(tmp_path, arrived)
+        receiver, source = network.members[1], network.members[3]
+        wanted, ignore = receiver._expected_digest, Mock(return_value=None)
+        receiver._expected_digest = ignore
+        source.send(1, b"state", 7)
+        await until(lambda: ignore.called)
+        receiver._expected_digest = wanted
+        source.on_linked(1)
+        assert not source.is_sending(1, within_s=60)
+        source.send(1, b"state", 7)
+        await until(lambda: bool(arrived))
+        for each in network.members.values():
+            await each.close()
+
+    asyncio.run(play())
+    assert arrived == [(3, True)]
+
+
 def test_who_goes_on_with_the_snapshot_of_another_leaves_nothing_of_its_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -287,7 +287,12 @@ class SnapshotTransfers:
 
         Frames on the old connection may have been lost.
         """
-        if (outgoing := self._outgoing.get(peer)) is not None:
+        if (outgoing := self._outgoing.get(peer)) is None:
+            return
+        if self._links.byzantine and not outgoing.acknowledged and self._is_unwanted(outgoing):
+            # The peer may have restarted to load another source's snapshot.  If not, it asks again.
+            self._end_outgoing(peer, outgoing)
+        else:
             outgoing.sent = outgoing.acknowledged
             self._send_offer(peer, outgoing)
 
