@@ -6,6 +6,7 @@ import asyncio
 import sys
 from dataclasses import replace
 from functools import partial
+from random import Random
 
 import pytest
 from line_scenarios import (
@@ -123,11 +124,17 @@ async def failover_with_a_fetch(cluster, late=4):
     assert copies < 2.3
 
 
-async def catch_up(cluster, lie=None, limit_s=5.0, count=30):
+async def catch_up(cluster, lie=None, limit_s=5.0, count=30, older_mb=0):
     late = cluster.ids[-1]
     await (client := Client(cluster, 1)).write(1, 1)
+    for number in range(older_mb):
+        await client.call("SET", f"older{number}", Random(number).randbytes(MB))
     cluster.kill(late)
     await client.write(count, 3 * MB // count)
+    if older_mb:  # wait for an audit's snapshot
+        nodes = [host.node for host in cluster.hosts().values()]
+        missed = max(node.executed.sequence for node in nodes)
+        await seconds_until(lambda: all(node.archive.first > missed for node in nodes), 60)
     set_lines(cluster, 10)
     before = cluster.carried_bytes(to=late)
     cluster.start(late)
@@ -222,6 +229,12 @@ def test_a_new_view_waits_for_a_batch_that_a_replica_lacks(authenticator, late):
 @pytest.mark.parametrize("nodes", [4, pytest.param(7, marks=pytest.mark.campaign)])
 def test_a_returning_replica_gets_what_it_missed_about_once(authenticator, nodes):
     check(catch_up, authenticator, nodes)
+
+
+@EACH_WAY
+@pytest.mark.variants_in_ci("macs")
+def test_a_replica_that_missed_a_snapshot_gets_only_the_missed_batches(authenticator):
+    check(catch_up, authenticator, older_mb=15)
 
 
 @pytest.mark.campaign
@@ -342,8 +355,8 @@ CASES = [
             "a newer snapshot outdates a download",
             R,
             "retain_until",
-            "not self.downloaders",
-            "True",
+            "self.snapshot_size()",
+            "0",
         ),
         busy_download,
     ),

@@ -89,6 +89,7 @@ class FakeHost:
 
     cluster_name = "demo"
     has_reserve = True
+    snapshot_size = 0
     last_leader = outage_since_s = write_refusal = None
     leader_reported_s = float("inf")
 

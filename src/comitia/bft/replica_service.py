@@ -238,6 +238,7 @@ class ReplicaService(ReplicatedService, ReleasedServiceMembers):
         node = host.node
         if isinstance(node, PbftReplica):
             self.agreement = self._keeper = RecordKeeper(host, node, self.machine, self)
+            node.snapshot_size = lambda: host.snapshot_size
             node.excludes_first_release = lambda: self.level >= DIGESTS_LEVEL
             node.holds_first_release = lambda: 0 < self.feature_levels.held < DIGESTS_LEVEL
             self._signer = ReplySigner(node) if node.audits else None

@@ -295,6 +295,10 @@ class HostAPI(Protocol):
         """The cluster's name."""
 
     @property
+    def snapshot_size(self) -> int:
+        """The bytes of the last snapshot that this process has written, or 0."""
+
+    @property
     def has_reserve(self) -> bool:
         """Return whether the log still has reserved space left.
 

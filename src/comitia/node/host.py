@@ -328,6 +328,11 @@ class Host(Delivery):
         return has_room and self.application.may_use_reserve(request.value)
 
     @property
+    def snapshot_size(self) -> int:
+        """The bytes of the last snapshot that this process has written, or 0."""
+        return self.snapshots.compaction.snapshot_bytes
+
+    @property
     def accepts_deletions(self) -> bool:
         """Whether deletions may use the rest of a full disk's log; they outlast the renewals."""
         return self.storage.needs_deletions and self.storage.wal.free_bytes > ELECTION_BYTES // 2

@@ -7,7 +7,7 @@ from mutants_by_rule import dies_by
 from test_pbft_rules import pre_prepare, replica, votes
 from test_pbft_sizes import FRAME, LIMITS, World, change_view, large_proofs, prepare_only_at
 
-from comitia.kernel import Log, Map
+from comitia.kernel import Log, Map, replace
 from comitia.kernel.limits import MAX_MESSAGE_BYTES
 from comitia.protocols.pbft import PbftReplica
 from comitia.protocols.pbft import messages as m
@@ -194,30 +194,54 @@ def test_with_macs_a_long_batch_that_only_the_primary_reports_is_proposed_again(
     assert world.values(4) == [LONG]
 
 
-def test_the_batches_kept_for_a_download_have_a_bound_and_an_end():
-    world, (proof,) = World(), large_proofs(1)
+def retaining(executed=0, snapshot_size=100 * FRAME, since=0):
+    """Return a world whose n1 has 30 large batches, and a snapshot of 29; n4 has `executed`."""
+    world, (proof,) = World(snapshot_bytes=5 * LIMITS.batch_bytes), large_proofs(1)
     node = world.nodes[1]
-    node.archive = Log([m.Committed(proof.batch, ())] * 30, 5)
-    node.downloaders, node.progress_reports = Map({4: (4, 0)}), Map({4: (0, 0)})
-    node.retain_until(30)
+    node.adopt(replace(node.executed, configuration=replace(node.configuration, since=since)))
+    node.archive = Log([m.Committed(proof.batch, ())] * 30, 1)
+    node.progress_reports = Map({2: (0, 30), 3: (0, 30), 4: (0, executed)})
+    node.snapshot_size = lambda: snapshot_size
+    node.retain_until(29)
+    node.archive = node.archive.cut_before(30)
+    return world, node
+
+
+def test_retained_batches_share_the_bound_of_the_archive():
+    world, node = retaining()
+    world.promises.clear()  # no replica has proposed them
+    for count in (5, 4, 3, 2, 1, 0, 0):
+        assert (len(node.retained), node.retained.last) == (count, 29)
+        world.step(1, lambda out: node.execute_batch(node.archive[30], out))
+
+
+@pytest.mark.parametrize(
+    "limit", [{"executed": 27}, {"since": 27}, {"snapshot_size": 2 * LIMITS.batch_bytes}], ids=str
+)
+def test_only_batches_that_serve_a_peer_better_than_the_snapshot_are_retained(limit):
+    _, node = retaining(**limit)
+    assert (node.retained.first, node.retained.last) == (28, 29)
+
+
+def test_batches_are_retained_until_all_members_and_running_newcomers_have_them():
+    _, node = retaining(28)
+    node.ticks += INSTALL_TICKS + 1
     node.release_retained()
-    assert len(node.retained) == FRAME // LIMITS.batch_bytes
+    assert node.retained
+    node.nonmember_progress = Map({5: 0})
+    node.progress_reports = node.progress_reports.set(4, (0, 29)).set(5, (node.ticks, 0))
+    node.release_retained()
+    assert node.retained
     node.ticks += INSTALL_TICKS + 1
     node.release_retained()
     assert not node.retained
 
 
-def test_a_replica_that_restarts_to_load_a_snapshot_gets_batches_unless_it_needs_a_repair():
-    world = World()
-    node = world.nodes[1]
-    node.archive = Log([m.Committed((), ())], 5)
-    for executed in (0, 4):
-        world.deliver((4, 1, m.Status(0, True, 0, executed, not executed, 2, supplier=1)))
-        node.release_retained()
-    node.retain_until(5)
-    node.archive = Log((), 6)
+def test_a_replica_gets_retained_batches_unless_it_needs_a_repair():
+    world, _ = retaining(28)
+    world.promises.clear()  # no replica has proposed them
     for awaits_repair in (True, False):
-        status = m.Status(0, True, 0, 4, True, 2, supplier=1, awaits_repair=awaits_repair)
+        status = m.Status(0, True, 0, 28, True, 2, supplier=1, awaits_repair=awaits_repair)
         world.deliver((4, 1, status))
         assert bool(world.lose(m.CatchUp)) != awaits_repair
 
@@ -225,13 +249,8 @@ def test_a_replica_that_restarts_to_load_a_snapshot_gets_batches_unless_it_needs
 R = PbftReplica
 CASES = [
     (
-        edited(
-            "a download ends before the restart",
-            R.release_retained,
-            "tick - lag_tick > SOURCE_TICKS",
-            "executed + 1 >= self.archive.first",
-        ),
-        test_a_replica_that_restarts_to_load_a_snapshot_gets_batches_unless_it_needs_a_repair,
+        edited("retained batches add to the archive", R.execute_batch, "if self.retained", "if 0"),
+        test_retained_batches_share_the_bound_of_the_archive,
     ),
     (
         edited(

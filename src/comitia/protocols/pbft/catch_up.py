@@ -7,10 +7,14 @@ those.
 
 The peers that are ahead take turns as the supplier, which changes between two messages, or when
 none arrives in time.  So a liar wastes only its own turn.
+
+Replicas *retain* the batches before their snapshot while a peer lacks them.  So neither a short
+absence nor a snapshot that appears during a download makes that peer fetch the whole state.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import pairwise
 
 from comitia.kernel import Log, NodeId, Out, received, replace
@@ -33,13 +37,18 @@ from comitia.protocols.pbft.state import MAX_RESEND_TICKS, SentBatches
 SOURCE_TICKS = 30
 """How many ticks a replica asks the same member for batches or a snapshot before the next."""
 INSTALL_TICKS = 600
-"""A replica may be silent for so long while it installs a snapshot."""
+"""A replica that joins may be silent for so long while it installs a snapshot."""
 
 
 def certificate_bytes(committed: Committed) -> int:
     """Return the size of a batch with its proof, in bytes."""
     signatures = sum(len(vote.signature) + len(vote.digest) for vote in committed.commits)
     return signatures + sum(map(size_of, committed.batch))
+
+
+def committed_bytes(committed: Committed) -> int:
+    """Return the bytes that a batch counts towards the option `snapshot_bytes`."""
+    return batch_bytes(committed.batch)
 
 
 class BatchSupply(Section):
@@ -140,18 +149,14 @@ class BatchSupply(Section):
     def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
         first = message.executed + 1
         self.write_archive()
-        downloaded, _ = self.downloaders.get(src, (first, 0))
         # A repair needs a snapshot, and version 1.1.0 does not say whether it awaits one.
         takes_batches = message.supplier != ALL_SUPPLY and not message.awaits_repair
-        is_retained = takes_batches and downloaded < first <= self.retained.last
+        is_retained = takes_batches and self.retained.first <= first <= self.retained.last
         log = self.retained if is_retained else self.archive
         if log.first <= first <= log.last:
             self.send_batches(src, message, log, goes_on, out)
-        elif first < log.first:
-            if src not in self.downloaders:
-                self.downloaders = self.downloaders.set(src, (self.archive.first - 1, self.ticks))
-            if message.source == self.id and self.proof:
-                out.send_snapshot(src, State(self.saved, self.proof, self.content))
+        elif first < log.first and message.source == self.id and self.proof:
+            out.send_snapshot(src, State(self.saved, self.proof, self.content))
 
     def send_batches(
         self, src: NodeId, message: Status, log: Log[Committed], goes_on: bool, out: Out
@@ -177,7 +182,7 @@ class BatchSupply(Section):
             last, size = log.fitting(first, certificate_bytes, self.sending_bytes)
         batches = log.slice(first, last)
         repeated = batches[: max(sent.highest + 1 - first, 0)]
-        self.spend(src, CatchUp, sum(batch_bytes(each.batch) for each in repeated))
+        self.spend(src, CatchUp, sum(map(committed_bytes, repeated)))
         due_tick = self.ticks + min(2 * self.transfer_ticks(size), MAX_RESEND_TICKS)
         sent = SentBatches(first, last, due_tick, max(sent.highest, last))
         self.sent_batches = self.sent_batches.set((src, is_whole), sent)
@@ -188,27 +193,47 @@ class BatchSupply(Section):
             digests = b"".join(each.commits[0].digest for each in batches)
             out.send(src, CommittedDigests(first, digests))
 
-    # The batches after a snapshot that a replica is still downloading.
+    # The batches before the snapshot.
+
+    snapshot_size: Callable[[], int] = staticmethod(int)
+    """The host's function that returns the bytes of its last snapshot."""
+
+    @property
+    def interval_bytes(self) -> int:
+        """The most bytes of batches from one due snapshot to the next, which needs a checkpoint."""
+        return self.options.snapshot_bytes + self.window_bytes // 4 + self.limits.batch_bytes
+
+    def first_needed(self) -> int:
+        """Return the first sequence number that a peer lacks, within the present configuration: a
+        replica may not know the keys of earlier ones.
+        """
+        joining = [id for id in self.nonmember_progress if self.silent_ticks(id) <= INSTALL_TICKS]
+        reports = [self.progress_reports.get(id, (0, 0))[1] for id in (*self.others, *joining)]
+        return max(min(reports, default=self.archive.last), self.configuration.since) + 1
 
     def retain_until(self, sequence: int) -> None:
-        if not self.downloaders:
-            return
-        first = self.archive.first
-        log = self.retained if self.retained.last + 1 == first else Log((), first)
-        log = log.append(self.archive.slice(first, sequence))
-        oldest = log.trailing(
-            log.last, len(log), lambda each: batch_bytes(each.batch), self.largest_message
-        )
-        self.retained = log.cut_before(oldest)
+        archive = self.archive
+        log = self.retained if self.retained.last + 1 == archive.first else Log((), archive.first)
+        log = log.append(archive.slice(archive.first, sequence))
+        later = (*archive.slice(sequence + 1, archive.last), *self.unwritten)
+        room = self.interval_bytes - sum(map(committed_bytes, later))
+        needed = sequence + 1 - self.first_needed()
+        # A peer that lacks more than the snapshot's size is served faster by the snapshot.
+        oldest = log.trailing(sequence, needed, committed_bytes, min(room, self.snapshot_size()))
+        if oldest > sequence:
+            self.retained = Log()
+        else:
+            self.retained = log.cut_before(oldest)
+            self.spare_bytes = room - sum(map(committed_bytes, self.retained))
+
+    def make_room_for(self, committed: Committed) -> None:
+        self.spare_bytes -= committed_bytes(committed)
+        while self.spare_bytes < 0 and (log := self.retained):
+            # Each cut copies the log, so it drops many short batches at once.
+            last, size = log.fitting(log.first, committed_bytes, self.short_bytes)
+            self.retained = log.cut_before(last + 1)
+            self.spare_bytes += size
 
     def release_retained(self) -> None:
-        for id, (downloaded, lag_tick) in tuple(self.downloaders.items()):
-            tick, executed = self.progress_reports[id]
-            if executed + 1 < self.archive.first:
-                lag_tick = tick
-                self.downloaders = self.downloaders.set(id, (downloaded, lag_tick))
-            # A replica reports a large snapshot as executed, and then restarts to load it.
-            if tick - lag_tick > SOURCE_TICKS or self.ticks - tick > INSTALL_TICKS:
-                self.downloaders = self.downloaders.delete(id)
-        if self.retained and not self.downloaders:
+        if self.retained and self.first_needed() > self.retained.last:
             self.retained = Log()

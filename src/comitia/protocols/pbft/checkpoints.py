@@ -28,6 +28,8 @@ class Checkpoints(Section):
     def execute_batch(self, committed: Committed, out: Out) -> None:
         """Execute the batch in `committed`, a commit certificate for the next sequence number."""
         self.resolve_tentative(committed, out)
+        if self.retained:
+            self.make_room_for(committed)
         self.unwritten += (committed,)
         epoch = self.configuration.epoch
         self.deliver_batch(committed, out)

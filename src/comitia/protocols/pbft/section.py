@@ -340,13 +340,17 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def retain_until(self, sequence: int) -> None:
-        """Keep the archive up to `sequence` in memory, if a replica is downloading an earlier
-        snapshot.  Otherwise it would need one snapshot after the other.
+        """Keep in memory what peers lack of the archive up to `sequence`, as far as it fits."""
+
+    @abstractmethod
+    def make_room_for(self, committed: Committed) -> None:
+        """Drop the oldest retained batches, so that they and the archive, with `committed`, take no
+        more memory than the archive alone may.
         """
 
     @abstractmethod
     def release_retained(self) -> None:
-        """Discard those batches once no running replica needs them."""
+        """Discard the retained batches once no peer needs them."""
 
     @property
     @abstractmethod

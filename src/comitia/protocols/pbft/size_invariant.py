@@ -98,7 +98,7 @@ def check_bounds(node: State, peers: int) -> None:
         **dict.fromkeys(("waiting", "queue", "unsent"), 2 * len(_encode(node.waiting)) + key_bytes),
         "pre_prepared": most_digests * Q_BYTES,
         "new_view": frame,
-        "retained": 2 * frame,
+        "retained": 2 * (node.options.snapshot_bytes + limits.window_bytes + limits.batch_bytes),
         "unconfirmed": 4 * limits.batch_bytes,
         "pending_view": 2 * frame,
         "proof": MAX_PROOF_VOTES * VOTE_BYTES,

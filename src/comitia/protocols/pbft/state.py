@@ -397,10 +397,8 @@ class State(Replica):
         self.supplier = self.last_supplier = id  # see `catch_up.py`
         self.supplier_tick = 0  # when its turn began
         self.unsupplied_ticks = self.failed_suppliers = 0  # since the last progress
-        # The replicas that need a snapshot, each with the earliest one that it may be getting,
-        # and the last tick at which it lagged behind the archive.
-        self.downloaders: Map[NodeId, tuple[int, int]] = Map()
-        self.retained: Log[Committed] = Log()  # for them, what later snapshots cut off the archive
+        self.retained: Log[Committed] = Log()  # batches before the archive that a peer lacks
+        self.spare_bytes = 0  # by which the archive may grow until some of them must go
         self.spent_bytes: Map[tuple[NodeId, str], int] = Map()  # see `budgets.py`
         self.peers_ahead: frozenset[NodeId] = frozenset()  # by their last STATUS
         self.is_behind = False  # f + 1 members have been ahead since this replica was stuck

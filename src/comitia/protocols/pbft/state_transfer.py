@@ -243,6 +243,7 @@ class StateTransfer(Section):
         self.unproved_snapshot = None
         self.proof = trimmed_proof(state.proof)
         self.archive, self.unwritten = Log((), executed.sequence + 1), ()
+        self.retained = Log()
         self.committed = above(self.committed, executed.sequence)
         self.snapshot = executed.slot
         out.install(executed.slot)
