@@ -182,6 +182,24 @@ def test_with_macs_empty_requests_count_against_the_bound_on_unconfirmed_batches
         assert bool(world.nodes[4].unconfirmed) == is_kept
 
 
+def test_with_macs_unconfirmed_batches_share_the_bound_of_stable_ones():
+    world, (proof,) = World(authenticator="macs"), large_proofs(1)
+    node = world.nodes[4]
+    node.supplier, node.checkpoint = 1, node.stable_at(20)
+    committed = m.Committed((), (m.Commit(0, 1, m.digest(()), 1),))
+    supply = 1, 4, m.CatchUp((committed,))
+    world.deliver(supply)
+    for sequence in range(1, FRAME // LIMITS.batch_bytes):
+        assert node.unconfirmed
+        node.prepared = node.prepared.set(sequence, proof)
+        node.forget_prepared()
+    world.promises.clear()  # no replica has proposed them
+    world.deliver(supply)
+    assert not node.unconfirmed and not node.retains_too_much
+    world.deliver((2, 4, m.CommittedDigests(1, m.digest(()))), supply)
+    assert node.executed.sequence == 1
+
+
 def test_with_macs_a_long_batch_that_only_the_primary_reports_is_proposed_again():
     world = World(authenticator="macs")
     world.isolate(4)

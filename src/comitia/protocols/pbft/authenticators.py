@@ -75,7 +75,7 @@ class Authenticators(Section):
         """
         last_executed = self.executed.sequence
         may_report = self.may_report(src)
-        unconfirmed, room = {}, 2 * self.limits.batch_bytes
+        unconfirmed, room = {}, 2 * self.limits.batch_bytes if self.keeps_unconfirmed else 0
         for committed in message.committed:
             sequence = committed.commits[0].sequence if committed.commits else 0
             if sequence <= last_executed:
@@ -239,10 +239,14 @@ class Authenticators(Section):
         # then accepts no more batches until that one is back, as if the liar were silent.
         low, limits = self.low, self.limits
         retained = [proof.batch for sequence, proof in self.prepared.items() if sequence <= low]
+        room = self.largest_message - sum(map(batch_bytes, retained))
         self.retains_too_much = (
-            sum(sequence <= low for sequence in self.pre_prepared) > limits.window
-            or sum(map(batch_bytes, retained)) > self.largest_message
+            sum(sequence <= low for sequence in self.pre_prepared) > limits.window or room < 0
         )
+        # The supplier's batches share that room.  Without it, they count when they are repeated.
+        self.keeps_unconfirmed = room >= 2 * limits.batch_bytes
+        if not self.keeps_unconfirmed:
+            self.unconfirmed = Map()
 
     def keep_from(self, sequence: int) -> None:
         """Discard the records of prepared and pre-prepared batches with sequence numbers up to

@@ -381,6 +381,7 @@ class State(Replica):
         self.commit_reports: Map[int, Map[NodeId, Digest]] = Map()  # batches reported as committed
         # the supplier's batches that too few have reported so far, with their digests
         self.unconfirmed: Map[int, tuple[Digest, Batch]] = Map()
+        self.keeps_unconfirmed = True  # whether they have room
         self.stable_reports: Map[NodeId, int] = Map()  # the last stable checkpoint of each
 
         # Catching up: since the last STATUS.
