@@ -106,6 +106,17 @@ def test_a_liar_that_trickles_the_normal_case_does_not_stay_the_only_sender(is_s
     assert 3 in suppliers
 
 
+@pytest.mark.parametrize("ahead", [(3, 4), (3,)], ids=["f + 1", "f"])
+def test_a_replica_far_behind_asks_for_batches_though_a_liar_relays_one_in_each_tick(ahead):
+    world = World(frame=MAX_MESSAGE_BYTES)
+    for tick in range(1, 2 * SOURCE_TICKS + 2):
+        world.deliver(*((id, 2, m.Status(0, True, 0, 1000, False, 1)) for id in ahead))
+        relay(world, 1, 2, no_op(tick))
+        world.fire(2, "status", settle=False)
+    asked = {each.supplier for each in world.all_sent(m.Status) if each.stuck}
+    assert 3 in asked if len(ahead) > 1 else not asked
+
+
 def test_the_extension_shrinks_again_on_a_fast_line():
     world = World(frame=MAX_MESSAGE_BYTES)
     world.nodes[3].line_doublings = 2

@@ -36,6 +36,8 @@ from comitia.protocols.pbft.state import MAX_RESEND_TICKS, SentBatches
 
 SOURCE_TICKS = 30
 """How many ticks a replica asks the same member for batches or a snapshot before the next."""
+FAR_BATCHES = 256
+"""A replica that lags by more than this and its window asks for batches even while it advances."""
 INSTALL_TICKS = 600
 """A replica that joins may be silent for so long while it installs a snapshot."""
 
@@ -69,6 +71,11 @@ class BatchSupply(Section):
             if executed > self.executed.sequence and self.is_alive(id)
         )
 
+    def lags_far(self) -> bool:
+        near = self.executed.sequence + max(self.window, FAR_BATCHES)
+        reports = self.progress_reports
+        return sum(reports[id][1] > near for id in self.others if id in reports) > self.faults
+
     def review_supplier(self, stuck: bool) -> None:
         if self.awaits_repair or not self.possible_suppliers():
             # A replica that is no member may get no STATUS.
@@ -78,7 +85,8 @@ class BatchSupply(Section):
         elif not stuck:
             self.note_supply()
             # A liar may relay the normal case slowly, so that no `CatchUp` ever ends its turn.
-            if self.supplier != self.id and self.ticks - self.supplier_tick > 2 * SOURCE_TICKS:
+            needs_supplier = self.supplier != self.id or self.lags_far()
+            if needs_supplier and self.ticks - self.supplier_tick > 2 * SOURCE_TICKS:
                 self.change_supplier()
         else:
             self.unsupplied_ticks += 1

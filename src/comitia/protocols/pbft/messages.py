@@ -448,7 +448,7 @@ class Status(Message):
     stable: int
     executed: int
     stuck: bool
-    """Whether the sender has executed nothing since its last STATUS."""
+    """Whether the sender has executed nothing since its last STATUS, or lags far behind."""
     source: NodeId
     """The member that may send it a snapshot if needed.
 

@@ -58,13 +58,14 @@ class CatchingUp(Section):
         self.ticks += 1
         self.refill_budgets()
         self.note_arrivals(out)
-        self.check_lag(stuck)
+        needs_batches = stuck or self.lags_far()
+        self.check_lag(needs_batches)
         self.review_supplier(stuck)
         self.release_retained()
         self.renew_shares()
         # Include non-members, but never answer them at once: two replicas that regard each other as
         # non-members would exchange STATUS for ever.
-        out.broadcast(sorted({*self.others, *self.nonmember_progress}), self.status(stuck))
+        out.broadcast(sorted({*self.others, *self.nonmember_progress}), self.status(needs_batches))
         self.send_succession(out)
         if self.id not in self.members:
             return

@@ -325,6 +325,10 @@ class Section(Proofs, ABC):
         """Return the running peers that say they have executed more than this replica."""
 
     @abstractmethod
+    def lags_far(self) -> bool:
+        """Are f + 1 members so far ahead that a liar may be relaying old batches slowly?"""
+
+    @abstractmethod
     def review_supplier(self, stuck: bool) -> None:
         """At a tick, decide whom this replica asks for batches."""
 
