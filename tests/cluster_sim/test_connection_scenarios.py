@@ -85,7 +85,10 @@ def test_a_member_that_is_still_loading_answers_every_server_command(simulated, 
             words = expand(" ".join(template), cluster.rng).split()
             redis.close()
             redis = await RedisConnection.open(cluster.address("redis", 1), 5)
-            if not {"PAUSE", "KILL"} & {*words}:
+            if words[0] == "SENTINEL":  # its client then asks the next sentinel
+                with pytest.raises(ConnectionResetError):
+                    await redis.execute(draw_command(words, cluster.rng, spoil=0))
+            elif not {"PAUSE", "KILL"} & {*words}:
                 await redis.execute(draw_command(words, cluster.rng, spoil=0))
         assert 1 not in cluster.hosts()
 
