@@ -81,7 +81,7 @@ def test_many_seeds_of_every_size(nodes: int, liars: int) -> None:
 def test_members_come_and_go_among_as_many_liars_as_are_borne(authenticator: str) -> None:
     faults = parse_faults("membership,crash,loss,partition,delay,compact,lost-disk")
     epochs = 0
-    for seed in range(60):
+    for seed in range(80):
         nodes = SIZES[seed % len(SIZES)]
         settings = Settings(faults, nodes, steps=3000, options={"authenticator": authenticator})
         settings = replace(settings, liars=(nodes - 1) // 3)
@@ -151,5 +151,5 @@ def test_who_lags_among_liars_gets_the_state_of_the_others(monkeypatch: Any) -> 
     monkeypatch.setattr(PbftReplica, "install_state", noted)
     options = {"checkpoint_every": 1, "window": 20, "snapshot_bytes": 1, "parallel": 2}
     faults = parse_faults("compact,partition,crash,loss")
-    assert clean(range(8), Settings(steps=3000, options=options, faults=faults)) > 50
+    assert clean(range(16, 24), Settings(steps=3000, options=options, faults=faults)) > 50
     assert taken
