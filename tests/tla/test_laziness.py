@@ -15,6 +15,7 @@ Down(n) == Or(n = 0, 0, Down(n - 1))
 Even(n) == n = 0 \\/ Odd(n - 1)
 Odd(n) == n # 0 /\\ Even(n - 1)
 Ten == [i \\in 1..10 |-> Len(q)]
+Natural(S) == \\A n \\in S : LET unused == q IN n >= 0
 Init == q = <<>>
 """
 
@@ -45,6 +46,9 @@ Init == q = <<>>
         "[[n \\in Nat |-> 0] EXCEPT ![1] = @ + Len(q)][1] = Len(q)",
         "[n \\in 0..10^9 |-> n][Len(q)] = Len(q)",
         "LET f[n \\in Nat] == n + Len(q)  At(g) == g[0] IN At(f) = Len(q)",
+        "Natural({Len(q)})",
+        "\\A n \\in {q} : LET Has(S) == \\E i \\in S : LET a == n  B(j) == a IN TRUE IN Has({n})",
+        "Len(q) \\in (1..10^400) \\cup {0}",
     ],
 )
 def test_an_argument_or_a_set_is_computed_only_as_far_as_it_is_needed(spec, invariant):
@@ -60,6 +64,7 @@ def test_an_argument_or_a_set_is_computed_only_as_far_as_it_is_needed(spec, inva
         ("(q' = <<1>>) \\cdot (q' = q \\o q) /\\ Len(q') = 2", 2),
         ("(LET later == q' IN later) = <<1>>", 2),
         ("Even(2) /\\ q' = <<1>>", 2),
+        ("IF Len(q) < 2 THEN q' = <<1>> ELSE q' \\in 1..10^400", 2),
     ],
 )
 def test_an_action_gives_a_variable_its_value_in_every_way_that_TLC_knows(spec, action, states):

@@ -569,7 +569,9 @@ def as_set(value: Any) -> Any:
 
 def size_bound(value: Any) -> float:
     """Return a cheap upper bound on the number of elements of a set."""
-    return value.size_bound() if isinstance(value, SymbolicSet) else float(size(value))
+    if isinstance(value, SymbolicSet):
+        return value.size_bound()
+    return float(count) if (count := size(value)).bit_length() < 1024 else math.inf
 
 
 def _power(base: float, exponent: float) -> float:

@@ -229,7 +229,10 @@ def let(compiler: Compiler, node: s.Let, env: Environment) -> ast.expr:
         return compiler.expression(rest, env.inside(inner))
     meaning, value = local
     inner = env.scope.within({first.name: meaning})
-    return call(function([meaning.python], compiler.expression(rest, env.inside(inner))), value)
+    body = compiler.expression(rest, env.inside(inner))
+    if not any(isinstance(it, ast.Name) and it.id == meaning.python for it in ast.walk(body)):
+        return body  # an unused definition is no dependency, so its variables may be out of scope
+    return call(function([meaning.python], body), value)
 
 
 def subscripted_action(compiler: Compiler, node: s.SubscriptedAction, env: Environment) -> ast.expr:
