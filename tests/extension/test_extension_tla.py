@@ -65,6 +65,7 @@ def test_random_specifications_give_the_same_verdicts_counts_and_errors(seeds) -
     outcomes = Counter((each["outcome"], each.get("property")) for each in fast)
     assert {("broken", "Error"), ("broken", "Invariant"), ("cut", "")} <= set(outcomes), outcomes
     assert ("refused", None) not in outcomes
+    assert fast[-1]["outcome"] == "holds", fast[-1]
 
 
 DEEP = """
@@ -91,6 +92,9 @@ one, other = (nested(lambda it: frozenset([it]), n) for n in (1, "1"))
 assert fails(same, one, other) and fails(permuted, one, {}, {})
 assert fails(member, one, nested(v.Subsets, v.STRING))
 assert fails(nested(RUNTIME["Lazy"], int))
+def changed_for_ever(old, value=reduce(lambda it, _: (it,), range(32), 0)):
+    return v.changed(value, (1,) * 32, changed_for_ever)
+assert fails(changed_for_ever, 0)
 """
 
 

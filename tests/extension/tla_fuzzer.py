@@ -168,3 +168,6 @@ def misuse(seeds: range) -> None:
                     found(*[1] * random.randrange(2))
         with suppress(*v.EVALUATION_ERRORS):
             v.Function(a=anything(random)).with_item(random.choice("ab"), anything(random))
+        cycle = []
+        cycle += [native.fast_path("Lazy", (None,))(cycle.copy) for _ in range(2)]
+        cycle[0]()  # only the garbage collector can free these thunks

@@ -2,6 +2,7 @@
 
 It prints a line of JSON for each seed, with the verdict, the counts, the error and the
 counterexample.  Expressions have types, but one in `SLIPS` has another type than its place needs.
+The last line is for `RARE_CASES`.
 """
 
 from __future__ import annotations
@@ -84,6 +85,18 @@ Swaps == Permutations(P)
 """
 CONFIG = """CONSTANTS A = A C = C P = {A, C} SPECIFICATION Spec INVARIANT Invariant CONSTRAINT Bound
 CHECK_DEADLOCK FALSE """
+RARE_CASES = MODULE % (
+    "\\E p \\in P : f' = [f EXCEPT ![p] = @ + 1] /\\ m' = p /\\ UNCHANGED <<n, s, q, r, w>>",
+    "(n' = 1 - n /\\ UNCHANGED <<m, s, q, r, f, w>>) \\cdot UNCHANGED vars",
+    """/\\ \\A k \\in 0..99 : Even({n, k}) <= 2
+             /\\ [r EXCEPT !.a = n >= 0].a /\\ [q EXCEPT ![1] = 0..n][1] # {}
+             /\\ [a |-> Seq(Nat), b |-> n].b = [a |-> SUBSET Nat, b |-> n].b
+             /\\ Cardinality({<<n, Nat>>, <<2, "x">>}) = 2
+             /\\ LET g[k \\in Nat] == IF k = 0 THEN n ELSE g[k - 1] IN g[2] = n""",
+    "r",
+    "TRUE",
+)
+"""It has what a few random ones lack: symmetry, composition, full caches, and infinite sets."""
 
 
 def expression(random: Random, kind: str, depth: int, bound: tuple[str, ...] = ()) -> str:
@@ -116,11 +129,15 @@ def result(seed: int, folder: Path) -> dict[str, object]:
     invariant = f"{expression(random, 'B', 3)} \\/ {random.choice(['TRUE', 'TRUE', 'n < 2'])}"
     parts = action(random), f"{action(random)} \\/ {action(random)}", invariant
     parts += expression(random, "R", 2), expression(random, "B", 2)
-    (folder / "M.tla").write_text(MODULE % parts)
     more = random.choice(["", "SYMMETRY Swaps", "PROPERTY Steps", "PROPERTY Live"])
+    return checked(MODULE % parts, more, Limits(depth=4), folder)
+
+
+def checked(module: str, more: str, limits: Limits, folder: Path) -> dict[str, object]:
+    (folder / "M.tla").write_text(module)
     (folder / "M.cfg").write_text(CONFIG + more)
     try:
-        report = tla.load(folder / "M.tla").check(Limits(depth=4))
+        report = tla.load(folder / "M.tla").check(limits)
     except tla.SpecError as error:
         return {"outcome": "refused", "reason": str(error)}
     names = "outcome", "property", "reason", "states", "generated", "cautions", "counterexample"
@@ -129,7 +146,8 @@ def result(seed: int, folder: Path) -> dict[str, object]:
 
 def results(seeds: range) -> list[dict[str, object]]:
     with tempfile.TemporaryDirectory() as folder:
-        return [result(seed, Path(folder)) for seed in seeds]
+        found = [result(seed, Path(folder)) for seed in seeds]
+        return [*found, checked(RARE_CASES, "SYMMETRY Swaps", Limits(), Path(folder))]
 
 
 if __name__ == "__main__":

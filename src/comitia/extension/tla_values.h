@@ -272,7 +272,10 @@ static PyObject *changed_below(PyObject *value, PyObject *path, Py_ssize_t depth
         return made_plain(PyObject_CallOneArg(rule, value));
     PyObject *key = PyTuple_GET_ITEM(path, depth);
     OWNED old = apply(value, key);
-    OWNED item = old ? changed_below(old, path, depth + 1, rule) : NULL;
+    if (!old || Py_EnterRecursiveCall(" in an EXCEPT")) /* `rule` may lead here again */
+        return NULL;
+    OWNED item = changed_below(old, path, depth + 1, rule);
+    Py_LeaveRecursiveCall();
     if (!item)
         return NULL;
     return IS_TUPLE(value) ? with_element(value, index_of(value, key), item)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import combinations, count
+from itertools import combinations, count, starmap
 from typing import Any, NoReturn
 
 from comitia.tla import values as v
@@ -102,7 +102,8 @@ def distinct(items: frozenset[Any]) -> frozenset[Any]:
     if len(items) < 2:
         return items
     kinds = {*map(type, items)}
-    if (len(kinds) > 1 or not kinds <= SCALARS) and _clash(_shapes[items], _shapes[items]):
+    may_clash = (len(kinds) > 1 or not kinds <= SCALARS) and _clash(_shapes[items], _shapes[items])
+    if may_clash and not all(starmap(differ, combinations(items, 2))):
         for one, other in combinations(v.ordered(items), 2):
             same(one, other)
     return items
