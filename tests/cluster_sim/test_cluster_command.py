@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -104,6 +105,25 @@ def test_a_failed_assertion_of_a_scenario_fails_the_test(simulated) -> None:
 
     with pytest.raises(pytest.fail.Exception, match=r"(?s)3 members.*--sim-seed 0"):
         simulated(scenario)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("in_a_task", [True, False])
+def test_a_run_that_uses_up_its_cpu_time_is_not_shrunk(simulated, monkeypatch, in_a_task) -> None:
+    def spin() -> None:
+        signal.setitimer(signal.ITIMER_PROF, 0.01)  # the limit, but sooner
+        while True:
+            pass
+
+    async def scenario(cluster) -> None:
+        if in_a_task:
+            spin()
+        cluster.world.call_later(0, spin)
+        await asyncio.sleep(1)
+
+    monkeypatch.setattr("comitia.cluster_sim.counterexample.run", None)  # no further run
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)cpu-time: .* CPU time here.*in spin"):
+        simulated(scenario, service="locks")
 
 
 @pytest.mark.heavy

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from comitia.cluster_sim.plan import Plan
-from comitia.cluster_sim.run import RunResult, run
+from comitia.cluster_sim.run import OUT_OF_CPU_TIME, RunResult, run
 from comitia.cluster_sim.scenario import Scenario
 from comitia.kernel import Protocol
 
@@ -73,7 +73,7 @@ def shrink(
     assert result.violation is not None
     invariant = result.violation.invariant
     best = Counterexample(plan._replace(clients=tuple(n for n, _ in result.clients)), result)
-    if invariant == "determinism":
+    if invariant in ("determinism", OUT_OF_CPU_TIME):
         return best
     rejected: list[Plan] = []  # a plan gives the same run each time
     for part in ("rounds", "faults", "thresholds", "drawn_settings", "clients", "faults"):

@@ -83,6 +83,8 @@ PROCESSOR_LIMIT_S = 120.0
 """A run is stopped after this much real processor time, plus a second for each virtual second of
 its faults: some callback may never return.
 """
+OUT_OF_CPU_TIME = "cpu-time"
+"""The name of that failure.  It depends on the machine, and each repetition takes as long again."""
 LAZY_IMPORTS = (
     "anyio._backends._asyncio", "comitia.node.admin.http_server", "uvicorn.lifespan.off",
     "uvicorn.protocols.http.h11_impl", "comitia.frontends.etcd.dispatch",
@@ -152,7 +154,7 @@ def run_checked(
 ) -> RunResult:
     """Run `plan`; with `twice`, also check that a second run sends the same bytes."""
     result = run(protocol, plan, scenario)
-    if not twice:
+    if not twice or (result.violation and result.violation.invariant == OUT_OF_CPU_TIME):
         return result
     with _disturbed_heap(plan.seed):
         again = run(protocol, plan, scenario)
@@ -240,10 +242,8 @@ def _in_child(work: Callable[[], RunResult], answer: int, plan: Plan) -> NoRetur
     code = 1
     try:
         gc.disable()  # a collection would finalize a dead member's objects in another's turn
-        signal.signal(signal.SIGPROF, _stop_busy_run)
-        signal.setitimer(signal.ITIMER_PROF, PROCESSOR_LIMIT_S + plan.seconds, 1)
         with open(answer, "wb") as file:
-            pickle.dump(work(), file)
+            pickle.dump(_within_cpu_time(work, PROCESSOR_LIMIT_S + plan.seconds), file)
         code = 0
     except Exception:  # noqa: BLE001 - the parent reports the exit code
         traceback.print_exc()
@@ -264,8 +264,25 @@ def _end_with(parent: int) -> None:
     signal.setitimer(signal.ITIMER_VIRTUAL, 0.1, 0.1)
 
 
-def _stop_busy_run(number: int, frame: object) -> None:
-    raise RuntimeError("the run has used up its CPU time here")
+def _within_cpu_time(work: Callable[[], RunResult], limit_s: float) -> RunResult:
+    """Return the result of `work`, which an exception interrupts after `limit_s` of CPU time."""
+    stops: list[RuntimeError] = []
+
+    def stop(number: int, frame: object) -> None:
+        stops.append(RuntimeError(f"the run has used up its {limit_s:g} s of CPU time here"))
+        raise stops[-1]
+
+    signal.signal(signal.SIGPROF, stop)
+    signal.setitimer(signal.ITIMER_PROF, limit_s, 1)
+    try:
+        result = work()
+    except RuntimeError as error:
+        if error not in stops:
+            raise
+        return RunResult(Violation(OUT_OF_CPU_TIME, describe(error)))
+    if stops and result.violation is not None:  # whoever caught the exception has failed
+        result.violation = Violation(OUT_OF_CPU_TIME, describe(stops[0]))
+    return result
 
 
 _worlds: list[World] = []
