@@ -99,6 +99,9 @@ def test_torture_injects_no_fault_from_which_a_protocol_cannot_recover():
         (target("MISSING"), "defines no MISSING, but has HOTSTUFF, EPAXOS, REGISTER"),
         (target("NOTHING"), "is a tuple, not a Protocol"),
         ("no_such_module:PROTOCOL", "No module named"),
+        ("./mine:PROTOCOL", "neither MODULE:NAME nor FILE.py:NAME"),
+        ("folder/mine:PROTOCOL", "neither MODULE:NAME nor FILE.py:NAME"),
+        (r"C:\folder\mine.py", "neither MODULE:NAME nor FILE.py:NAME"),
         ("comitia.protocols.paxos:PROTOCOL", "paxos serves no clients"),
     ],
 )

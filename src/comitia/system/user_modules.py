@@ -30,6 +30,9 @@ def import_object(target: str, is_suitable: Callable[[object, ModuleType], bool]
     from comitia.kernel.error_origin import USER_ERRORS
 
     path, _, name = target.rpartition(":")
+    is_module = path[:1] not in ("", ".") and not {"/", "\\"}.intersection(path)
+    if not name.isidentifier() or not (is_module or path.endswith(".py")):
+        raise UserModuleError(f"{target} is neither MODULE:NAME nor FILE.py:NAME")
     module = importable(path)
     if path.endswith(".py"):
         _check_file(module, Path(path))
