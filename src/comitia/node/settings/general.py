@@ -149,8 +149,8 @@ class GeneralSettings(SettingGroup):
     )
     keys: str = setting(
         "",
-        "The directory of this node's key, for pbft (`comitia keys`); by default it is beside "
-        "`data` if all members are on this machine.",
+        "The directory of this node's key (`comitia keys`), for pbft or another protocol that "
+        "signs; by default it is beside `data` if all members are on this machine.",
         _UNIQUE,
         local=True,
         metavar="DIRECTORY",

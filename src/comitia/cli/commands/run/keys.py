@@ -1,4 +1,4 @@
-"""`comitia keys`: manages the signing keys of a PBFT cluster's members and clients."""
+"""`comitia keys`: manages the signing keys of a cluster's members and clients."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from comitia.cli.support.node_options import output_option
 
 @click.group(epilog="Example: comitia keys generate keys n1 n2 n3 n4 c1")
 def command() -> None:
-    """Manage the keys of a PBFT cluster's members and clients.
+    """Manage the signing keys of members and clients.
+
+    The members of PBFT need keys, and so do those of your own protocol if it declares `keys`.  Only
+    PBFT has keys for clients, and a record that approves renewed keys.
 
     Every machine needs the private key of its own node or client, and the public file members.pem.
     Organisations that do not trust each other each generate their own keys, export the public part,
