@@ -1,5 +1,8 @@
 """Random runs of a model are runs of that model, reach its states, and never claim a proof."""
 
+import os
+import subprocess
+import sys
 from dataclasses import replace
 from random import Random
 
@@ -118,3 +121,19 @@ def test_a_search_that_runs_out_offers_walks_which_end_without_a_verdict():
     code, text = check("paxos", "--states", "300", "--search", "walk")
     assert code == 3 and "a sample and no proof" in text and "ran: " in text
     assert "everything holds" not in text and "try --search walk" not in text
+
+
+@pytest.mark.slow
+@pytest.mark.real_start
+def test_a_seed_gives_a_users_nodes_the_same_order_of_sets_in_every_process(tmp_path):
+    source = "from comitia.protocols.paxos import PROTOCOL\nprint(*set('abcdefghijklmnop'))\n"
+    (tmp_path / "mine.py").write_text(source)
+
+    def order(*search):
+        command = sys.executable, "-m", "comitia", "check", "mine:PROTOCOL", "--states=9", *search
+        variables = os.environ | {"PYTHONHASHSEED": "random"}
+        done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True)
+        assert done.returncode == 3, done.stderr
+        return done.stdout.splitlines()[0]
+
+    assert order("--search", "walk") == order("--search=walk")

@@ -157,17 +157,19 @@ def _choose_hashes(words: list[str]) -> None:
     Python orders sets of strings differently in each process, so a node that depends on that order
     would not be reproducible.  With a known hash seed, the replay command that is printed after a
     failure can reproduce the order.  If the run can be resumed (`--out` or `--folder`), the seed is
-    always 1, so that the resumed run gets the same order.
+    always 1, so that the resumed run gets the same order.  So it is for the checker's random runs,
+    which `--seed` alone must repeat.
     """
     resumable = any(word.partition("=")[0] in ("--out", "--folder") for word in words)
-    subcommands = (["sim"], ["check"]) if resumable else (["sim"],)
+    is_fixed = resumable or not {"walk", "--search=walk"}.isdisjoint(words)
+    subcommands = (["sim"], ["check"]) if is_fixed else (["sim"],)
     own = words[:1] in subcommands and any(":" in word for word in words)
     given = re.search(r" --hash-seed[ =]([0-9]{1,10})(?!\S)", " ".join(words))
     if given and words[0] == "sim" and int(given[1]) < 2**32:
         if os.environ.get("PYTHONHASHSEED") != given[1]:
             restart_with({"PYTHONHASHSEED": given[1]})
     elif own and os.environ.get("PYTHONHASHSEED", "random") == "random":
-        restart_with({"PYTHONHASHSEED": "1" if resumable else str(1 + os.urandom(1)[0])})
+        restart_with({"PYTHONHASHSEED": "1" if is_fixed else str(1 + os.urandom(1)[0])})
 
 
 def _print_version(context: click.Context, option: click.Parameter, wanted: bool) -> None:
