@@ -79,6 +79,12 @@ def test_twins_in_a_model_break_a_small_quorum_and_not_a_correct_one():
     assert breadth_first(World(with_twins(echo_model(2), 1, value=b"b"))).property == "Agreement"
 
 
+def test_twins_without_timers_cause_no_note_about_timers():
+    world = World(with_twins(echo_model(), 1))
+    world.initial()
+    assert world.cautions() == []
+
+
 @pytest.mark.heavy
 def test_the_default_model_has_twins():
     faults = ByzantineFaults(twin_options={"value": b"b"})
