@@ -38,7 +38,6 @@ from comitia.bench.redis_load import RedisLoad, measure_redis
 from comitia.bft import BftClient
 from comitia.bft.messages import timestamp
 from comitia.kernel import Message, NodeId, Out
-from comitia.kernel import signatures as crypto
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.node.tls.keyring import generate
@@ -135,7 +134,9 @@ class InProcessCluster:
         self.nodes: dict[NodeId, PbftReplica] = {}
         self.disk: dict[NodeId, Values] = {}
         # Each replica gets its own cache of verified signatures, as in separate processes.
-        check = crypto._is_signed.__wrapped__
+        # `--against` imports this file under older releases, where the cache is in another module.
+        self._crypto = sys.modules[Ed25519.__module__]
+        check = self._crypto._is_signed.__wrapped__
         self._checks = {id: lru_cache(1 << 14)(check) for id in (1, 2, 3, 4)}
         self._stable = StableCodec(PbftReplica)
         self._difference = self.profile.timed("disk format", self._stable.difference)
@@ -168,7 +169,7 @@ class InProcessCluster:
 
     def _steps(self, id: NodeId, came: list[tuple[NodeId, Message]]) -> None:
         node, wire = self.nodes[id], EncodingOut(id, self)
-        crypto._is_signed = self._checks[id]
+        self._crypto._is_signed = self._checks[id]
         for src, message in came:
             node.on_message(src, message, wire)
         node.on_turn(wire)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import runpy
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from releases import NEWEST, source_of
 
-SCRIPTS = sorted((Path(__file__).parents[2] / "benchmarks").glob("*.py"))
+BENCHMARKS = Path(__file__).parents[2] / "benchmarks"
+SCRIPTS = sorted(BENCHMARKS.glob("*.py"))
 
 
 @pytest.mark.slow
@@ -22,3 +26,11 @@ def test_a_benchmark_prints_its_help(
         runpy.run_path(str(script), run_name="__main__")
     assert ended.value.code == 0
     assert capsys.readouterr().out.startswith("usage:")
+
+
+@pytest.mark.slow
+def test_the_benchmark_of_pbft_can_run_on_the_newest_release(tmp_path: Path) -> None:
+    """With `--against`, this script runs itself on the sources of the other checkout."""
+    environment = os.environ | {"PYTHONPATH": str(source_of(NEWEST, tmp_path))}
+    command = [sys.executable, BENCHMARKS / "pbft.py", "--help"]
+    assert subprocess.check_output(command, env=environment, text=True).startswith("usage:")
