@@ -64,7 +64,11 @@ def test_random_specifications_give_the_same_verdicts_counts_and_errors(seeds) -
     assert fast == reference
     outcomes = Counter((each["outcome"], each.get("property")) for each in fast)
     assert {("broken", "Error"), ("broken", "Invariant"), ("cut", "")} <= set(outcomes), outcomes
-    assert ("refused", None) not in outcomes
+    # A constant property is evaluated on loading, so a drawn type error in it is a refusal.
+    line = 1 + tla_specifications.MODULE.partition("Live ==")[0].count("\n")
+    refusals = [each["reason"] for each in fast if each["outcome"] == "refused"]
+    assert all(f", line {line}," in each for each in refusals), refusals
+    assert len(refusals) < len(fast) / 100
     assert fast[-1]["outcome"] == "holds", fast[-1]
 
 
