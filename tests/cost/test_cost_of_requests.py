@@ -84,3 +84,10 @@ def test_the_comments_of_a_script_have_a_linear_cost(member):
         return ["CREATE /* a */ TABLE IF NOT EXISTS t (a);" + "/* b */\n" * count + "SELECT 1"]
 
     assert excess_of(Sql(member), "/db/execute", script, 20) is None
+
+
+def test_savepoints_between_queries_without_a_table_have_a_linear_cost(member):
+    def pipeline(count):
+        return {"requests": [{"type": "sequence", "sql": "SAVEPOINT s; SELECT 1;"}] * count}
+
+    assert excess_of(Sql(member), "/v3/pipeline", pipeline, 100) is None

@@ -102,15 +102,17 @@ class Transaction:
         if self._lock is not None or self._has_snapshot or type(operation) is messages.NextPage:
             return await self._ask(operation)
         repeatable = not (self._has_temporary_changes or type(operation) is messages.Change)
-        self._idle_since_s = None
+        # Until a query takes a snapshot, each begins anew.  It needs no savepoint, so they follow.
+        preamble, self._idle_since_s = self._first_preamble(), None
+        before, after = ([], preamble) if repeatable else (preamble, [])
         try:
             reply, self._tenure = await self._session.begin_reading(
-                operation, "read", self._first_preamble(), repeatable
+                operation, "read", before, repeatable
             )
         finally:
             self._idle_since_s = self._loop.time()
         self._check()
-        self._phase, self._unsent = "read", []
+        self._phase, self._unsent = "read", after
         if self._timer is None:
             self._end_if_abandoned()
         return self._follow(reply)
