@@ -102,6 +102,11 @@ def test_any_bytes_are_a_difference_or_a_decode_error(data: bytes) -> None:
         assert "ballot" in str(error)
 
 
+def test_a_deeply_nested_difference_is_a_decode_error() -> None:
+    with pytest.raises(DecodeError, match="recursion"):
+        CODEC.apply(None, b"\x91\x92\x00" + b"\x91" * 100_000 + b"\x00")
+
+
 def test_a_stable_attribute_without_a_type_is_named() -> None:
     class Careless(Node):
         stable: ClassVar = ("term",)

@@ -9,6 +9,7 @@ import msgspec
 
 from comitia.failover.planning.actions import Decision
 from comitia.failover.planning.topology import Role, Topology
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, Millis, OnReplies
 
@@ -160,7 +161,7 @@ class TopologyMachine:
             return state.version
         try:
             entry = _decode(command[-1])
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             return Failure(f"ERR this is a controller of MySQL servers: {error}")
         if isinstance(entry, Vote):
             state.votes[entry.controller] = entry.unreachable

@@ -15,7 +15,7 @@ from typing import Annotated, Any, get_args, get_origin, get_type_hints
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from comitia.kernel.codec import DecodeError
+from comitia.kernel.codec import MALFORMED, DecodeError
 from comitia.kernel.node import LawBroken, Node
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.persistent_map import ORDER_ADVICE, Table
@@ -114,7 +114,7 @@ class StableCodec:
                 elif get_origin(self._types[index]) is Table:
                     value = (values[index] or Table()).apply(*value)
                 values[index] = value
-        except (msgspec.MsgspecError, ValueError, IndexError, AssertionError) as error:
+        except (*MALFORMED, IndexError, AssertionError) as error:
             raise DecodeError(f"no difference of {', '.join(self.names)}: {error}") from error
         return tuple(values)
 

@@ -23,6 +23,7 @@ from comitia.kernel.cluster_time import (
     ClusterClock,
     lag_warning,
 )
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import Record
 from comitia.node.application_interface import Application
 from comitia.node.storage import datadir
@@ -264,7 +265,7 @@ class Clocks:
     def _read(self) -> tuple[int, int]:
         try:
             saved = _decode(self._path.read_bytes())
-        except (OSError, msgspec.MsgspecError):
+        except (OSError, *MALFORMED):
             return 0, 0  # there is no file, or a crash of the machine damaged it
         same_boot = saved.boot == self._boot_id != "" and saved.elapsed_ms <= elapsed_ms()
         return (saved.time_ms, saved.elapsed_ms) if same_boot else (0, 0)

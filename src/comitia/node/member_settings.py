@@ -15,6 +15,7 @@ import msgspec
 
 from comitia import extension
 from comitia.kernel import Node, NodeId, Protocol
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.uniformity import Equal
 from comitia.node.config import Config, ConfigError
 from comitia.node.setting_rules import LIBRARIES, NOT_INSTALLED
@@ -121,7 +122,7 @@ def recorded_options(data: Path) -> dict[str, str]:
         return msgspec.json.decode((data / datadir.OPTIONS).read_bytes(), type=dict[str, str])
     except FileNotFoundError:
         return {}
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except MALFORMED as error:
         log.warning("recorded options are damaged, and will be replaced", error=str(error))
         return {}
 

@@ -35,6 +35,7 @@ from comitia.embedded.stored_sets import stored_set
 from comitia.embedded.upgrades import attribute_names, missing_attributes, run_upgrade
 from comitia.errors import Error
 from comitia.kernel import DecodeError
+from comitia.kernel.codec import MALFORMED
 from comitia.node.storage import datadir
 from comitia.system import seams
 from comitia.system.fsync import replace_file
@@ -273,6 +274,6 @@ class CodeStore:
     def _kept_source(self, name: str) -> Source | None:
         try:
             source = msgspec.json.decode(self._kept.get(name) or "", type=Source)
-        except msgspec.MsgspecError:  # missing or damaged
+        except MALFORMED:  # missing or damaged
             return None
         return source if source.digest() == name else None

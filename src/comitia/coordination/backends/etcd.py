@@ -30,6 +30,7 @@ from comitia.clients.member_choice import MemberChoice
 from comitia.coordination.backends.queue_locks import MAX_IN_FLIGHT, QueueBackend, QueueEntry
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 from comitia.coordination.url_parser import SYSTEM, Endpoint
+from comitia.kernel.codec import MALFORMED
 
 PREFIX = "comitia/"
 TOMBSTONE_PREFIX = f"{PREFIX}given up\0"
@@ -211,7 +212,7 @@ def _parse_error(error: Exception) -> tuple[str, int]:
     text = getattr(error, "detail_text", None) or str(error) or type(error).__name__
     try:
         refusal = msgspec.json.decode(text, type=ErrorResponse)
-    except msgspec.MsgspecError:
+    except MALFORMED:
         system = re.search(r"\] ([\w :]+)|'([\w ]+)'\)+$", text)  # the errors of three libraries
         return (system[1] or system[2]).strip() if system else text, 0
     return (refusal.message or refusal.error or text).removeprefix("etcdserver: "), refusal.code

@@ -27,6 +27,7 @@ import msgspec
 
 from comitia.embedded.call import CallKind, PendingCall
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.reply import Reply, pack_replies
 from comitia.node.storage import datadir
 from comitia.system import time
@@ -183,7 +184,7 @@ class IPCConnection(asyncio.BufferedProtocol):
         for data in self._frames.take_frames(nbytes):
             try:
                 number, kind, command, deadline_s = _decode(data)
-            except msgspec.MsgspecError:  # another version of Comitia: it must connect anew
+            except MALFORMED:  # another version of Comitia: it must connect anew
                 self.abort()
                 return
             calls.append(

@@ -18,6 +18,7 @@ from zlib import crc32
 import msgspec
 
 from comitia.engine.machine import EngineMachine
+from comitia.kernel.codec import MALFORMED
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.system import random
@@ -85,7 +86,7 @@ class CouchDb(EngineMachine):
 
         try:
             msgspec.msgpack.decode(command[0], type=Drop | Compact | Sweep)
-        except msgspec.MsgspecError:
+        except MALFORMED:
             return False
         return True
 

@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from comitia.kernel import NodeId, Slot
+from comitia.kernel.codec import MALFORMED
 from comitia.node.content_report import Damage, ServiceComparison
 from comitia.node.storage import datadir
 from comitia.node.storage.snapshots import SnapshotError
@@ -33,7 +34,7 @@ def read(directory: Path) -> DamageRecord:
         record = msgspec.json.decode(path.read_bytes(), type=DamageRecord)
     except FileNotFoundError:
         return DamageRecord()
-    except (msgspec.MsgspecError, ValueError) as error:
+    except MALFORMED as error:
         raise SnapshotError(f"{path}: corrupt: {error}") from error
     return replace(record, damaged={name: _with_finding(d) for name, d in record.damaged.items()})
 

@@ -31,6 +31,7 @@ from comitia.kernel.admission import (
     displacement_advice,
     without_marks,
 )
+from comitia.kernel.codec import MALFORMED
 from comitia.kernel.message import replace
 from comitia.kernel.second_cluster import Caller, Whereabouts, is_survivor, shares_displacement
 from comitia.node.storage import datadir
@@ -76,7 +77,7 @@ def read(directory: Path) -> DiskIdentity | None:
             raise SnapshotError(f"{path}, offset 0: not the identity of a data directory")
         try:
             return _decode(FrameFileReader(file, path, google_crc32c.value(magic)).next())
-        except msgspec.MsgspecError as error:
+        except MALFORMED as error:
             raise SnapshotError(f"{path}: sound, but not understood: {error}") from error
 
 
