@@ -10,6 +10,7 @@ import msgspec
 
 from comitia.engine.couchdb.function_log import Notes
 from comitia.engine.couchdb.sandbox import Task, runtime_source
+from comitia.kernel.codec import MALFORMED
 from comitia.system.memory_limit import engine_share, memory_limit
 from comitia.system.posix import resource
 from comitia.wire.couchdb.collation import locale_sort_key
@@ -77,7 +78,7 @@ class Function:
         self._context.set_memory_limit(-1)  # the last call may have exhausted it
         try:
             return _decode_notes(self._evaluate(None))
-        except (msgspec.MsgspecError, TypeError):  # the function has replaced `toJSON`, for example
+        except (*MALFORMED, TypeError):  # the function has replaced `toJSON`, for example
             text = "the function has changed built-in objects, so its notes are unreadable"
             return [Notes(self._task.function_name, "warnings", 1, [("", text)])]
 
