@@ -151,6 +151,33 @@ def test_the_log_shows_refusals_in_scripts_and_groups_repeats(client: Connect) -
     assert entries[-1] == ("AUTH", "toplevel", 1)
 
 
+def test_the_log_describes_a_client_with_the_numbers_that_redis_py_6_2_requires(
+    client: Connect,
+) -> None:
+    required = "id age idle db sub psub multi qbuf qbuf-free obl argv-mem oll omem tot-mem"
+    client().execute_command("ACL", "SETUSER", "bob", "on", ">pw", "+eval", "+@connection")
+    bob = client("bob", "pw")
+    bob.client_setname("n" * 5000)
+    bob.eval("redis.pcall('time')", 0)
+    with pytest.raises(NoPermissionError):
+        bob.get("k")
+    direct, script = (each["client-info"] for each in client().acl_log(2))
+    assert {*required.split()} <= direct.keys() & script.keys()
+    assert (direct["id"], direct["addr"]) == (bob.client_id(), bob.client_info()["addr"])
+    assert (direct["user"], direct["name"]) == ("bob", "n" * 4096)
+
+
+def test_a_client_is_described_although_its_user_s_name_is_no_text(client: Connect) -> None:
+    admin = client()
+    admin.execute_command("ACL", "SETUSER", b"b\xf6b", "on", ">pw", "+@connection")
+    bob = client(b"b\xf6b", "pw")
+    with pytest.raises(NoPermissionError):
+        bob.get("k")
+    admin.response_callbacks.clear()
+    assert b" user=b\xf6b " in admin.execute_command("CLIENT LIST")
+    assert r" user=b\xf6b " in repr(admin.execute_command("ACL LOG"))
+
+
 @pytest.mark.parametrize(
     ("changes", "ineffective"),
     [

@@ -9,9 +9,11 @@ from comitia.frontends.redis.client_cache import TrackingOptions
 from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.frontends.redis.permissions import PlainCommands
 from comitia.frontends.redis.transaction_state import Transaction
-from comitia.machines.redis.acl import AclUser
+from comitia.machines.redis.acl import DEFAULT, AclUser
+from comitia.machines.redis.command_spec import text_of
 from comitia.service.backend import Backend, RefusingBackend
 from comitia.service.connection import ClientConnection
+from comitia.system import time
 from comitia.system.addresses import Address
 
 if TYPE_CHECKING:
@@ -85,6 +87,36 @@ class ClientState(ClientConnection):
     def nodes(self) -> ReplicationView:
         """Return the members and their Redis addresses, as this client should see them."""
         return self.server.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
+
+    @property
+    def user_name(self) -> bytes:
+        """Return the name of the client's user, which is `default` until it has authenticated."""
+        return DEFAULT if self.user is None else self.user.name
+
+    def describe(self, name_bytes: int | None = None) -> bytes:
+        """Return the client's line of CLIENT LIST, with at most `name_bytes` of each name."""
+        now_s = time.monotonic()
+        multi = len(self.transaction) if self.transaction.open else -1
+        counts = [len(self.subscribed.get(kind, ())) for kind in (b"", b"p", b"s")]
+        redirect = -1 if self.tracking is None else self.tracking.redirect
+        names = self.name, self.user_name, self.last_command, self.lib_name, self.lib_version
+        name, user, command, lib_name, lib_version = (text_of(each[:name_bytes]) for each in names)
+        return (
+            f"id={self.id} addr={self.address} laddr={self.local_address} fd=0 name={name} "
+            f"age={now_s - self.since_s:.0f} idle={now_s - self.last_s:.0f} flags={self._flags()} "
+            f"db={self.database} sub={counts[0]} psub={counts[1]} ssub={counts[2]} multi={multi} "
+            "qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r "
+            f"cmd={command.lower() or 'NULL'} user={user} redir={redirect} resp={self.version} "
+            f"lib-name={lib_name} lib-ver={lib_version}"
+        ).encode("utf-8", "surrogateescape")
+
+    def _flags(self) -> str:
+        flags = "P" if self.subscribed else ""
+        flags += "x" if self.transaction.open else ""
+        flags += "b" if self.waiter else ""
+        if (options := self.tracking) is not None:
+            flags += "t" + "R" * options.broken + "B" * options.bcast
+        return flags or "N"
 
     def released(self) -> None:
         """Resume the command that CLIENT PAUSE or a drain has delayed."""

@@ -40,11 +40,16 @@ from comitia.wire.zookeeper.sasl import keys_of
 ACL_LOG_LENGTH = 128
 """The number of refusals kept for ACL LOG."""
 ACL_LOG_NAME_BYTES = 4096
-"""An entry keeps this much of the name of a key, a channel or a user."""
+"""An entry keeps this much of the name of a key, a channel, a user or a client."""
 ACL_LOG_GROUPING_S = 60
 """A refusal that is repeated within this time gets no new entry, as in Redis."""
 ACL_LOG_GROUPED = 10
 """Only so many of the newest entries are searched for it."""
+SCRIPT_CLIENT = (
+    b"id=0 addr=lua age=0 idle=0 db=0 sub=0 psub=0 multi=-1 "
+    b"qbuf=0 qbuf-free=0 argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0"
+)
+"""ACL LOG's client for a script, whose caller is unknown.  redis-py 6.2 requires these numbers."""
 NO_AUTH = Failure("NOAUTH Authentication required.")
 PlainCommands = Mapping[bytes, tuple[bool, int, int]]
 
@@ -57,7 +62,7 @@ class AclLogEntry(NamedTuple):
     object: bytes
     user: bytes
     at_s: float
-    client: str
+    client: bytes
     id: int = 0
     wall_ms: int = 0
     times: int = 1
@@ -84,6 +89,9 @@ class AclClient(Protocol):
     @property
     def transaction(self) -> TransactionFlag:
         """Return the client's transaction state, which says whether it is inside MULTI."""
+
+    def describe(self, name_bytes: int | None = None) -> bytes:
+        """Return the client's line of CLIENT LIST, with at most `name_bytes` of each name."""
 
     def finish(self) -> None:
         """Take no more commands, and close once those in flight are answered."""
@@ -314,13 +322,13 @@ class AccessControl:
     def note(self, connection: AclClient, why: AclDenial, user: bytes) -> None:
         """Add an entry to the ACL LOG for a denied command or a failed login."""
         context = "multi" if connection.transaction.open else "toplevel"
-        self._log(why, user, context, connection.address)
+        self._log(why, user, context, connection.describe(ACL_LOG_NAME_BYTES))
 
     def note_in_script(self, why: AclDenial, user: bytes) -> None:
         """Add an entry to the ACL LOG for a command that a script of `user` may not call."""
-        self._log(why, user, "lua", "lua")
+        self._log(why, user, "lua", SCRIPT_CLIENT)
 
-    def _log(self, why: AclDenial, user: bytes, context: str, client: str) -> None:
+    def _log(self, why: AclDenial, user: bytes, context: str, client: bytes) -> None:
         what = why.reason, context, why.object[:ACL_LOG_NAME_BYTES], user[:ACL_LOG_NAME_BYTES]
         now_s, wall_ms = time.monotonic(), int(1000 * time.time())
         recent = islice(self.refused, ACL_LOG_GROUPED)

@@ -247,7 +247,7 @@ def log(connection: ClientState, args: Args) -> Action:
             b"object": each.object,
             b"username": each.user,
             b"age-seconds": b"%.3f" % (time.monotonic() - each.at_s),
-            b"client-info": f"addr={each.client}".encode(),
+            b"client-info": each.client,
             b"entry-id": each.id,
             b"timestamp-created": each.first_wall_ms,
             b"timestamp-last-updated": each.wall_ms,

@@ -249,7 +249,7 @@ def client_setinfo(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_info(connection: ClientState, args: Args) -> Action:
     """CLIENT INFO"""
-    return Verbatim((b"txt", _describe(connection)))
+    return Verbatim((b"txt", connection.describe() + b"\n"))
 
 
 @commands.command(
@@ -269,7 +269,7 @@ def client_list(connection: ClientState, args: Args) -> Action:
                 chosen = [everybody[number] for number in ids if number in everybody]
             case _:
                 return SYNTAX_ERROR
-    return Verbatim((b"txt", b"".join(map(_describe, chosen))))
+    return Verbatim((b"txt", b"".join(each.describe() + b"\n" for each in chosen)))
 
 
 def _of_type(connections: list[ClientState], kind: bytes) -> list[ClientState]:
@@ -280,38 +280,6 @@ def _of_type(connections: list[ClientState], kind: bytes) -> list[ClientState]:
     if kind not in (b"normal", b"pubsub"):
         return []
     return [each for each in connections if bool(each.subscribed) is (kind == b"pubsub")]
-
-
-def _user(connection: ClientState) -> bytes:
-    return DEFAULT if connection.user is None else connection.user.name
-
-
-def _flags(connection: ClientState) -> str:
-    flags = "P" if connection.subscribed else ""
-    flags += "x" if connection.transaction.open else ""
-    flags += "b" if connection.waiter else ""
-    if (options := connection.tracking) is not None:
-        flags += "t" + "R" * options.broken + "B" * options.bcast
-    return flags or "N"
-
-
-def _describe(connection: ClientState) -> bytes:
-    now_s = time.monotonic()
-    multi = len(connection.transaction) if connection.transaction.open else -1
-    counts = [len(connection.subscribed.get(kind, ())) for kind in (b"", b"p", b"s")]
-    said = text_of(connection.last_command.lower()) or "NULL"
-    redirect = -1 if connection.tracking is None else connection.tracking.redirect
-    text = (
-        f"id={connection.id} addr={connection.address} laddr={connection.local_address} fd=0 "
-        f"name={connection.name.decode()} age={now_s - connection.since_s:.0f} "
-        f"idle={now_s - connection.last_s:.0f} flags={_flags(connection)} "
-        f"db={connection.database} sub={counts[0]} psub={counts[1]} ssub={counts[2]} multi={multi} "
-        "qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r "
-        f"cmd={said} user={text_of(_user(connection))} redir={redirect} "
-        f"resp={connection.version} lib-name={connection.lib_name.decode()} "
-        f"lib-ver={connection.lib_version.decode()}\n"
-    )
-    return text.encode()
 
 
 @commands.command(
@@ -365,7 +333,7 @@ def client_kill(connection: ClientState, args: Args) -> Action:
             case b"USER":
                 if value not in connection.server.access.all_users:
                     return Failure(f"ERR No such user '{text_of(value)}'")
-                everybody = [each for each in everybody if _user(each) == value]
+                everybody = [each for each in everybody if each.user_name == value]
             case b"MAXAGE":
                 age_s = integer(value, Failure("ERR maxage is not an integer or out of range"))
                 if age_s < 1:
