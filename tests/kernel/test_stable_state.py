@@ -103,8 +103,8 @@ def test_any_bytes_are_a_difference_or_a_decode_error(data: bytes) -> None:
 
 
 def test_a_deeply_nested_difference_is_a_decode_error() -> None:
-    with pytest.raises(DecodeError, match="recursion"):
-        CODEC.apply(None, b"\x91\x92\x00" + b"\x91" * 100_000 + b"\x00")
+    with pytest.raises(DecodeError, match=r"recursion|Stack overflow"):  # the latter in Python 3.14
+        CODEC.apply(None, b"\x91\x92\x00" + b"\x91" * 1_000_000 + b"\x00")
 
 
 def test_a_stable_attribute_without_a_type_is_named() -> None:
