@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import os
 import signal
 import subprocess
@@ -78,10 +79,14 @@ def test_each_edit_takes_effect_beside_a_worker_that_is_never_restarted(tmp_path
     (tmp_path / "shop.py").write_text(shop_with(19))
 
     def invoice():
-        with contextlib.suppress(OSError):
+        """None without a whole reply: a server that reloads may exit after any part of one."""
+        with contextlib.suppress(OSError, http.client.IncompleteRead):
             with urllib.request.urlopen(f"http://127.0.0.1:{port}", timeout=60) as reply:
-                acknowledged.append(int(reply.read()))
-            return acknowledged[-1]
+                body = reply.read()
+            if body:
+                acknowledged.append(int(body))
+                return acknowledged[-1]
+        return None
 
     def django_watches_the_file():
         """Its reloader misses an edit that precedes its first look at a file."""
