@@ -2,6 +2,9 @@
 
 `.ci/release couchdb` runs them: COMITIA_POUCHDB_TESTS names the directory `tests` of PouchDB's
 repository, and NODE_PATH the packages from npm.
+
+On a busy machine, "#4251" in test.sync_events.js can time out, and does so with a real CouchDB too:
+it counts events, and never ends if PouchDB reports `paused` twice in a row.
 """
 
 from __future__ import annotations
