@@ -4,7 +4,7 @@
 repository, and NODE_PATH the packages from npm.
 
 On a busy machine, "#4251" in test.sync_events.js can time out, and does so with a real CouchDB too:
-it counts events, and never ends if PouchDB reports `paused` twice in a row.
+it counts events, and waits in vain if the third one is `paused` instead of `active`.
 """
 
 from __future__ import annotations
