@@ -559,6 +559,26 @@ def test_a_parallel_applier_that_is_killed_behind_a_dump_applies_each_write_once
     pair.use_workers(0 if pair.mariadb else 4)
 
 
+@pytest.mark.parametrize(
+    "lock", ["SELECT * FROM shop.t LOCK IN SHARE MODE", "LOCK TABLES shop.t READ LOCAL"]
+)
+def test_a_parallel_applier_that_has_worked_since_its_start_is_stopped_behind_a_lock(pair, lock):
+    """MariaDB then begins even the oldest transaction optimistically, and retries it if killed."""
+    written = f"SELECT id FROM shop.t WHERE id > {next(numbers)}"
+    pair.use_workers(4)
+    for _ in range(3):
+        assert pair.write()
+        pair.catch_up()
+        with pair.servers.connect("db2") as report:
+            report.run("BEGIN", lock)
+            assert acknowledged([pair.threads.submit(pair.write) for _ in range(3)]) == 3
+            pair.until("db2", lambda found: found.awaits_lock)
+            pair.do(FENCE, FOLLOW)
+        pair.catch_up()
+    assert len(pair.sql("db2", written)) == 12
+    pair.use_workers(0 if pair.mariadb else 4)
+
+
 def test_the_lock_of_a_backup_is_seen_and_does_not_stop_acknowledgements(pair):
     with pair.servers.connect("db2") as backup:
         backup.run("FLUSH TABLES WITH READ LOCK" if pair.mariadb else "LOCK INSTANCE FOR BACKUP")

@@ -241,9 +241,12 @@ class Dialect(Observer):
         The statement waits for the applier's transaction, and that may wait for the end of a dump.
         Killing the applier rolls it back, and the replica fetches it again.
         """
+        self._kill_appliers_behind_locks()
+        self.db.run(f"STOP {self.REPLICA}")
+
+    def _kill_appliers_behind_locks(self) -> None:
         for thread in self._appliers_behind_locks():
             self._kill(thread)
-        self.db.run(f"STOP {self.REPLICA}")
 
     def _source_options(self, name: str, source: Address) -> dict[str, object]:
         options: dict[str, object] = {

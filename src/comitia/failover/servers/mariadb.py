@@ -20,6 +20,7 @@ RECENT_LOGS = 8
 _NO_EVENT_THERE, _NO_BINARY_LOG, _OUT_OF_ORDER = 1220, 1381, 1950
 _SCAN_EVENTS, _SCAN_S = 1000, 2.0
 _FIRST_EVENTS = 100
+_POLL_S = 0.02
 _OFFLINE = "KILL /* Comitia is making this server read-only */ CONNECTION_ID();"
 """At the start of `init_connect`, this refuses new applications as MySQL's `offline_mode` does."""
 _PARTS_OF_SUPER = (
@@ -286,6 +287,23 @@ class MariaDb(Dialect):
         super()._stop_receiver()
         if self._keep_relay_log():
             super()._start_applier()  # so that its error shows again
+
+    def _kill_appliers_behind_locks(self) -> None:
+        """Kill them until the applier has ended, since one kill may not suffice.
+
+        A parallel worker retries a transaction that it has begun optimistically, and then waits
+        for the same lock.  Killing the SQL thread lets the applier end as soon as its workers do.
+        """
+        if not self._appliers_behind_locks():
+            return
+        threads = self.db.rows("SHOW PROCESSLIST")
+        sql_threads = {row["Id"] for row in threads if row["Command"] == "Slave_SQL"}
+        for thread in sql_threads:
+            self._kill(thread)
+        super()._kill_appliers_behind_locks()  # a starting SQL thread has another command
+        while any(row["Id"] in sql_threads for row in self.db.rows("SHOW PROCESSLIST")):
+            time.sleep(_POLL_S)
+            super()._kill_appliers_behind_locks()
 
     def _start_receiver(self, acknowledge: bool) -> None:
         if self._channel()["using_gtid"] == "No":
