@@ -24,7 +24,6 @@ from comitia.explorer.cluster_monitor import ClusterMonitor
 from comitia.node.admin.peer_api import MAX_IN_PROGRESS
 from comitia.node.transport.dialer import connect_blocking
 from comitia.ops import cluster_status, status_requests
-from comitia.ops.admin_requests import ChangeRejected
 from comitia.ops.byzantine import record
 from comitia.ops.byzantine.certified_backup import CertificationRound
 from comitia.ops.byzantine.trust import Trust, configured
@@ -188,17 +187,8 @@ def test_owners_restore_one_cluster_which_keeps_a_revocation(consortium, tmp_pat
     keys, backup = consortium.directory / "keys", tmp_path / "backup"
     stale_keys = shutil.copytree(keys, tmp_path / "new" / "keys")
     owners = [f"127.0.0.1:{consortium.http[id]}" for id in (1, 2, 3)]
-
-    def adopts(owner):
-        try:
-            record.adopt(owner, keys)
-        except ChangeRejected as error:  # a new cluster records its level a moment after its start
-            assert "needs feature level" in str(error)
-            return False
-        return True
-
     for owner in owners:
-        wait(lambda at=owner: adopts(at), "the adoption")
+        record.adopt(owner, keys)
     for owner in owners:
         wait(lambda at=owner: record.read_record(at).record, "the record")
         record.approve(owner, keys, Change(remove=(-5,)))

@@ -14,6 +14,8 @@ import msgspec
 from comitia.bft.history_exchange import HistoryExchange
 from comitia.bft.record_report import (
     AWAITS_CODE,
+    AWAITS_LEVEL,
+    RECORD_LEVEL,
     Decision,
     RecordReport,
     check_replicas,
@@ -34,8 +36,6 @@ from comitia.protocols.pbft.record import Approve, Change, Participant, label
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
 
-RECORD_LEVEL = 5
-"""The feature level from which all replicas know records."""
 ADOPTION_MS = 200
 """The time between two attempts of a replica with `adopt_record`."""
 
@@ -83,10 +83,7 @@ class RecordKeeper(Agreement):
         """Return `change` as this replica approves it.  Raises ValueError."""
         record = self._node.record
         if record is None and self._machine.level < RECORD_LEVEL:
-            raise ValueError(
-                f"a record needs feature level {RECORD_LEVEL}: upgrade and start all replicas, "
-                "without a lower feature_level in their settings"
-            )
+            raise ValueError(AWAITS_LEVEL)
         if change.code and (objection := self._runner.objection_to_code(change.code)):
             raise ValueError(f"the code {change.code} is not approved: {objection}")
         if record is None and not change.code:

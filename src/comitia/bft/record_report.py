@@ -13,6 +13,12 @@ from comitia.protocols.pbft.messages import Wish, digest
 from comitia.protocols.pbft.record import NAME_BYTES, Change, ClusterRecord, Participant, label
 from comitia.protocols.pbft.state import max_faulty
 
+RECORD_LEVEL = 5
+"""The feature level from which all replicas know records."""
+AWAITS_LEVEL = (
+    f"a record needs feature level {RECORD_LEVEL}: upgrade and start all replicas, "
+    "without a lower feature_level in their settings"
+)
 AWAITS_CODE = "the replicas have not agreed on their code yet: see `comitia status`"
 
 

@@ -431,10 +431,11 @@ class AdminApi:
         """Report the record of a Byzantine cluster, or take a decision of this replica's owner."""
         host, consent = self._host, self._consent
         agreement = host.application.agreement
-        if consent is None or (report := agreement.report()) is None:
-            if consent is not None and (reason := host.waiting) is not None:
-                return error_response(503, f"n{host.id} takes no part yet: {reason}")
+        if consent is None:
             return error_response(409, NO_RECORD)
+        if (report := agreement.report()) is None:
+            reason = host.waiting or "its service is starting"
+            return error_response(503, f"n{host.id} takes no part yet: {reason}")
         if request.method != "POST":
             answer = {"replica": host.id, "challenge": consent.challenge, "report": report}
             return json_response(answer)

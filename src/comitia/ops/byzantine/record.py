@@ -15,6 +15,7 @@ import msgspec
 
 from comitia.bft.record_report import (
     AWAITS_CODE,
+    AWAITS_LEVEL,
     Decision,
     RecordReport,
     check_replicas,
@@ -40,7 +41,7 @@ from comitia.protocols.pbft.approvals import OUTDATED_PLAN
 from comitia.protocols.pbft.record import Change, ClusterRecord, Participant
 
 START_S, POLL_S = 10.0, 0.2
-"""An adoption waits this long for the object of a cluster that has just started."""
+"""An adoption waits this long for a new cluster to agree on its feature level and its code."""
 NO_RECORD = "this cluster has no record yet: see `comitia record adopt --help`"
 
 
@@ -146,7 +147,8 @@ def adopt(node: str, keys: Path, code: str = "", planned: Plan | None = None) ->
         try:
             return _decide(node, keys, decision)
         except ChangeRejected as rejection:
-            if AWAITS_CODE not in str(rejection) or time.monotonic() > deadline_s:
+            is_starting = AWAITS_LEVEL in str(rejection) or AWAITS_CODE in str(rejection)
+            if not is_starting or time.monotonic() > deadline_s:
                 raise
         time.sleep(POLL_S)
 
