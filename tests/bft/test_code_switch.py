@@ -7,6 +7,7 @@ import subprocess
 import sys
 import weakref
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 from msgspec.msgpack import encode
@@ -24,7 +25,10 @@ from comitia.bft.record_report import Decision
 from comitia.bft.replica_redis import SimpleRedis
 from comitia.node.application_interface import UnsavableState
 from comitia.node.transport.throttle import Throttle
+from comitia.protocols.pbft import make
+from comitia.protocols.pbft.messages import Executed, FetchState, Saved
 from comitia.protocols.pbft.record import Change
+from comitia.protocols.pbft.state_transfer import snapshot_digest
 
 pytestmark = pytest.mark.heavy
 
@@ -587,3 +591,16 @@ def test_no_replica_votes_for_code_that_would_lose_a_field(install, level):
     machine = restarted(before, new := install(FIRST.replace("item: str", "thing: str = ''")), kept)
     machine.feature_level = lambda: level
     assert "Order has no field 'item'" in machine.rehearse(new.digest)
+
+
+@pytest.mark.parametrize("signed", [b"own", b"other"])
+def test_a_replica_whose_log_starts_from_an_unproved_snapshot_fetches_a_rival(install, signed):
+    state = Executed(sequence=5, slot=5)
+    replica = make(1, MEMBERS)
+    replica.adopt_snapshot(state, b"own")
+    for id in (2, 3):
+        vote = Saved(state.sequence, snapshot_digest(state, signed), id)
+        replica.pending_snapshots = replica.pending_snapshots.with_vote(vote)
+    differences = HonestDifferences(founded(install(FIRST)))
+    with patch("comitia.bft.objects.honest_differences._has_same_build"):
+        assert differences.requests(None, replica) == [FetchState()] * (signed == b"other")

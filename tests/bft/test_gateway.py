@@ -232,6 +232,25 @@ def test_writes_are_refused_while_more_replicas_are_low_on_memory_than_may_lie()
     run(play())
 
 
+def test_writes_are_refused_for_one_replica_that_is_low_on_memory_while_another_is_absent() -> None:
+    async def play() -> None:
+        replicas, changes = Replicas(), []
+        replicas.gateway.refuse_more = changes.append
+        replicas.meet()
+        for connected, low, expected in [
+            ((1, 3, 4), (), []),
+            ((1, 3, 4), (1,), [True]),
+            ((1, 2, 3, 4), (1,), [True, False]),
+        ]:
+            replicas.connected = connected
+            replicas.lies = dict.fromkeys(low, lambda told: replace(told, low_memory=True))
+            await replicas.run("DEL", "x")
+            await asyncio.sleep(0.1)
+            assert changes == expected
+
+    run(play())
+
+
 def test_what_only_reads_takes_no_place_in_the_order() -> None:
     async def play() -> None:
         replicas = Replicas()

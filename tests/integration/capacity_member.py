@@ -2,10 +2,12 @@
 
 SIGUSR1 changes a value of the case of `changed_data.CASES` that the first argument names.  After
 SIGUSR2, a PBFT replica rolls back its next tentative batch, as if another one had been committed.
+Between two SIGWINCH, replica 1 and its peers take no snapshot at the same slot.
 Nothing here keeps a member alive after its restart.
 """
 
 import asyncio
+import random
 import signal
 import sys
 import weakref
@@ -14,6 +16,7 @@ from types import SimpleNamespace
 
 from comitia.cli import main
 from comitia.node.delivery import Delivery
+from comitia.node.storage.compaction import Compaction
 from comitia.service.member_process import ServerMember
 
 
@@ -34,6 +37,14 @@ def roll_back_next_batch():
     Delivery.execute_tentatively = execute_and_roll_back
 
 
+def toggle_out_of_step(keep=Compaction.keep):
+    def keep_own_share(compaction, slot):
+        if (random.Random(slot).random() < 0.5) == (compaction._local.id == 1):
+            keep(compaction, slot)
+
+    Compaction.keep = keep_own_share if Compaction.keep is keep else keep
+
+
 if __name__ == "__main__":
     sys.path.append(str(Path(__file__).parents[1] / "support"))
     from changed_data import CASES
@@ -44,6 +55,7 @@ if __name__ == "__main__":
         loop, weak_member = asyncio.get_running_loop(), weakref.ref(member)
         loop.add_signal_handler(signal.SIGUSR1, lambda: change_value(case, weak_member()))
         loop.add_signal_handler(signal.SIGUSR2, roll_back_next_batch)
+        loop.add_signal_handler(signal.SIGWINCH, toggle_out_of_step)
         await open_member(member)
 
     ServerMember.open = open_with_faults

@@ -165,7 +165,7 @@ class Life:
             *[self.restart_each, self.roll_back_version, self.kill_all] * is_long,
             *(self.kill_leader, self.return_by_snapshot, self.replace, self.repair),
             *[self.resume_by_snapshot] * is_long,
-            *[self.roll_back_batch] * self.is_pbft,
+            *[self.roll_back_batch, self.write_out_of_step] * self.is_pbft,
             *(self.back_up, self.back_up_at_member),
             *[self.save_etcd_snapshot] * ("etcd" in self.variant.cases),
             *(self.verify, self.get_digests),
@@ -336,6 +336,16 @@ class Life:
     def roll_back_batch(self) -> None:
         self.cluster.processes[4].send_signal(signal.SIGUSR2)
         self.until(lambda: self.cluster.logged(4, "executed early"), "a rollback")
+
+    def write_out_of_step(self) -> None:
+        """No peer signs a snapshot of n1, while clients write more than it has memory free."""
+        for process in self.cluster.processes.values():
+            process.send_signal(signal.SIGWINCH)
+        enough = self.load.written_bytes + LIMIT // 2
+        with self.load.at_full_speed():
+            self.until(lambda: self.load.written_bytes > enough, "more writes")
+        for process in self.cluster.processes.values():
+            process.send_signal(signal.SIGWINCH)
 
     # Copies and checks
 

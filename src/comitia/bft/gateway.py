@@ -483,9 +483,16 @@ class Gateway:
                 self._settle(cast(Sequence[Reply], outcomes))
 
     def _on_memory(self, src: NodeId, is_low: bool) -> None:
-        """Believe that memory runs out while f + 1 replicas say so; f alone might lie."""
+        """Believe that memory runs out while f + 1 replicas say so; f alone might lie.
+
+        Once a connected replica says so, unreachable ones count too, because the cluster would stop
+        if it also lost those that are low.
+        """
         (self._low_memory.add if is_low else self._low_memory.discard)(src)
-        if self._refuses != (len(self._low_memory) >= self.needed):
+        at_risk = self._low_memory
+        if at_risk and not at_risk.isdisjoint(connected := self._replicas.connected):
+            at_risk = at_risk | set(self._replica_set.members).difference(connected)
+        if self._refuses != (len(at_risk) >= self.needed):
             self._refuses = not self._refuses
             self.refuse_more(self._refuses)
 

@@ -73,9 +73,9 @@ class HonestDifferences:
         later = replica.signers_of_later_snapshots()
         if self._machine.missing_code:
             rivals = [*later.values()] if now_ms >= self._idle_until_ms else []
-        elif replica.pending_snapshots.unproved is not None:
+        elif replica.pending_snapshots.unproved is not None or not replica.proof:
             # The replica's own vote waits for its disk, so the others may be first with that state.
-            state, content = replica.pending_snapshots.unproved
+            state, content = replica.pending_snapshots.unproved or (replica.saved, replica.content)
             own = snapshot_digest(state, content)
             rivals = [
                 [id for id in signers if _has_same_build(host, id)]

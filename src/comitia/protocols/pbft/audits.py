@@ -274,7 +274,7 @@ class Audits(Section):
         if is_certified:
             # Two states have f + 1 signatures, as with a state machine that is not deterministic.
             self.awaits_repair = False
-        elif slot > max(self.verdicts.false_slot, self.snapshot):
+        elif slot > max(self.verdicts.false_slot, self.proved_snapshot):
             self.awaits_repair = True
             self.verdicts = replace(self.verdicts, false_slot=slot, repair_tick=self.ticks + 1)
 
@@ -283,9 +283,10 @@ class Audits(Section):
     def signers_of_later_snapshots(self) -> dict[tuple[int, Digest], list[NodeId]]:
         """Return who has signed each snapshot after this replica's last proved one."""
         signers: dict[tuple[int, Digest], list[NodeId]] = {}
+        first = self.saved.sequence + 1 if self.proof else self.saved.sequence
         for id in self.others:
             for vote in self.pending_snapshots.votes.get(id, ()):
-                if vote.sequence > self.saved.sequence:
+                if vote.sequence >= first:
                     signers.setdefault((vote.sequence, vote.digest), []).append(id)
         return signers
 

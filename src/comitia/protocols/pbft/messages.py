@@ -472,6 +472,8 @@ class Status(Message):
     """Long requests that the sender has, so that nobody sends them again."""
     awaits_repair: bool = False
     """Whether the sender executes nothing until it has a snapshot (`audits.py`)."""
+    proved_snapshot: int = 0
+    """The slot of the snapshot that the sender can send with its proof, or 0."""
 
 
 class CatchUp(Message):

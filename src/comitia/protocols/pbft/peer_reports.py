@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from comitia.kernel import Map, NodeId, Record, replace
+from comitia.kernel import Map, NodeId, Record, Slot, replace
 from comitia.protocols.pbft.messages import Key, Status
 
 GAP_TICKS = 2
@@ -29,6 +29,7 @@ class PeerReports(Record):
     takes_digests: Map[NodeId, bool] = Map()
     long_requests: Map[NodeId, tuple[Key, ...]] = Map()
     """The long requests that each member has, and so need not be sent."""
+    proved_snapshots: Map[NodeId, Slot] = Map()
     auditors: frozenset[NodeId] = frozenset()
     in_configuration: frozenset[NodeId] = frozenset()
     """The members that have reached this replica's configuration."""
@@ -45,6 +46,7 @@ class PeerReports(Record):
             progress=progress,
             takes_digests=self.takes_digests.set(src, status.takes_digests),
             long_requests=self.long_requests.set(src, status.long_requests[:MAX_REPORTED_REQUESTS]),
+            proved_snapshots=self.proved_snapshots.set(src, status.proved_snapshot),
             auditors=self.auditors | {src} if status.audits else self.auditors - {src},
         )
 

@@ -77,6 +77,7 @@ class CatchingUp(Section):
         self.follow_owners(out)
         if self.audits:
             self.on_audit_tick(out)
+        self.compact_without_proof()
         self.order_marker_for_memory()
         self.resume_view_change(out)
         if not self.entered:
@@ -118,6 +119,7 @@ class CatchingUp(Section):
             supplier=self.supply.supplier,
             long_requests=self.long_request_report(),
             awaits_repair=self.awaits_repair,
+            proved_snapshot=self.proved_snapshot,
         )
 
     def long_request_report(self) -> tuple[Key, ...]:
