@@ -36,8 +36,6 @@ MAX_RESENT_VOTES = 16
 """The most batches whose votes are resent at one tick.  A faulty primary can give a whole window to
 one backup alone, whose peers would throttle it for so many votes.
 """
-SAVED_TICKS = 10
-"""The ticks between repeated SAVEDs, for replicas that cannot yet prove their snapshots."""
 KEYS_PER_TICK = 128
 """A replica with more client keys than this reports them less often."""
 
@@ -77,7 +75,6 @@ class CatchingUp(Section):
         self.follow_owners(out)
         if self.audits:
             self.on_audit_tick(out)
-        self.compact_without_proof()
         self.order_marker_for_memory()
         self.resume_view_change(out)
         if not self.entered:
@@ -87,14 +84,7 @@ class CatchingUp(Section):
         for _, votes in sorted(self.checkpoints.items()):
             if self.id in votes:
                 out.broadcast(self.others, votes[self.id])
-        if (
-            self.pending_snapshots.unproved is not None
-            or not self.proof
-            or self.ticks % SAVED_TICKS == 0
-        ):
-            self.send_saved(out)
-        if self.ticks % SAVED_TICKS == 0:
-            self.repeat_saved(self.ticks // SAVED_TICKS, out)
+        self.on_snapshot_tick(out)
 
     def note_arrivals(self, out: Out) -> None:
         """At a tick, record whose large messages are arriving."""

@@ -439,6 +439,11 @@ class State(Replica):
     def snapshot_slot(self) -> Slot:
         return self.snapshot
 
+    @property
+    def proved_snapshot(self) -> Slot:
+        """The slot of the snapshot that this replica can send with its proof, or 0."""
+        return self.snapshot if self.proof else 0
+
     # Section 4.3: the window.
 
     @property
