@@ -134,17 +134,27 @@ class Cluster(LocalCluster):
 
     def census(self):
         """Return the name and the report of each member, engine and gateway."""
-        pids = {} if self.gateway is None else {self.gateway.process.pid: "gateway"}
-        for id, process in self.processes.items():
-            pids[process.pid] = f"n{id}"
-            pids |= dict.fromkeys(children(process, b"comitia.engine.child"), f"engine of n{id}")
-        for pid in pids:
-            (self.data / str(pid)).unlink(missing_ok=True)
-            os.kill(pid, signal.SIGUSR2)
-        wait(lambda: all((self.data / str(pid)).exists() for pid in pids), "the reports")
-        return [
-            (name, json.loads((self.data / str(pid)).read_text())) for pid, name in pids.items()
-        ]
+        asked = set()
+
+        def reports():
+            """An engine may start or crash meanwhile, and the signal would kill it at its start."""
+            names = {} if self.gateway is None else {self.gateway.process.pid: "gateway"}
+            for id, process in self.processes.items():
+                engines = children(process, b"comitia.engine.child")
+                names |= {process.pid: f"n{id}"} | dict.fromkeys(engines, f"engine of n{id}")
+            files = {pid: self.data / str(pid) for pid in names}
+            for pid in filter(handles_census_signal, names.keys() - asked):
+                files[pid].unlink(missing_ok=True)
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGUSR2)
+                asked.add(pid)
+            missing[:] = [names[pid] for pid in names if not (pid in asked and files[pid].exists())]
+            if missing:
+                return None
+            return [(names[pid], json.loads(file.read_text())) for pid, file in files.items()]
+
+        missing = []
+        return wait(reports, missing)
 
     def recurring_cycles(self, scenario):
         """Return the `cycles` of `scenario`, unless only its first run has any, as by an import."""
@@ -181,6 +191,12 @@ class Cluster(LocalCluster):
 
 def children(process, module):
     return {pid for pid in process_tree(process.pid) if runs(pid, module)}
+
+
+def handles_census_signal(pid):
+    with contextlib.suppress(OSError):  # it has ended
+        caught = Path(f"/proc/{pid}/status").read_text().partition("SigCgt:")[2].split()[0]
+        return int(caught, 16) >> (signal.SIGUSR2 - 1) & 1
 
 
 def runs(pid, module):
