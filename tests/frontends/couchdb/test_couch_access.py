@@ -11,7 +11,9 @@ from urllib.parse import unquote
 import pytest
 from couch_cluster import ADMIN, CONFIG, PASSWORD, Client, CouchCluster, couch_cluster
 
+from comitia.engine.couchdb.messages import GetChanges
 from comitia.frontends.couchdb import auth, routes
+from comitia.frontends.couchdb.hub import Hub
 
 pytestmark = pytest.mark.heavy
 
@@ -186,6 +188,25 @@ def test_a_cookie_from_an_old_password_does_not_outlive_a_rotation(
     finally:
         set_passwords(PASSWORD)
     assert browser("GET", "/_all_dbs").status == 401
+
+
+@pytest.mark.parametrize("feed", ["normal", "longpoll", "continuous"])
+def test_a_feed_that_begins_during_a_rotation_gets_no_401_for_a_valid_password(
+    cluster: CouchCluster, db: Client, monkeypatch: pytest.MonkeyPatch, feed: str
+) -> None:
+    set_passwords, ask = cluster.running[1].server.auth.set_passwords, Hub.ask
+
+    def add_a_password_and_ask(hub, read):
+        if isinstance(read, GetChanges):
+            set_passwords(PASSWORD, "new")
+        return ask(hub, read)
+
+    monkeypatch.setattr(Hub, "ask", add_a_password_and_ask)
+    try:
+        statuses = [db("GET", f"/_changes?feed={feed}&timeout=1").status for _ in range(2)]
+    finally:
+        set_passwords(PASSWORD)
+    assert statuses == [503, 200]  # a replicating client would give up after a 401
 
 
 def test_users_cannot_give_themselves_roles_or_change_others(server: Client) -> None:

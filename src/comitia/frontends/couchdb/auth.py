@@ -154,8 +154,8 @@ class Logins:
         if caller.name is None:
             return self.anonymous
         now, _ = await self._look_up(caller.name)
-        if now is None or now.salt != caller.salt:
-            raise unauthorized(WRONG_PASSWORD)
+        if now is None or now.salt != caller.salt:  # its own password may still be valid
+            raise unavailable("the user's passwords have changed; send the request again")
         return now
 
     async def _look_up(self, name: str) -> tuple[Caller | None, Account | None]:
