@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
 import shutil
 import signal
 import sqlite3
 import subprocess
 import sys
+import weakref
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -24,6 +26,7 @@ from comitia.engine import machine as engine_machine
 from comitia.engine.client import NO_RESULT
 from comitia.engine.messages import WINDOW_BYTES
 from comitia.kernel import DecodeError
+from comitia.machines.contents import ContentQuery
 from comitia.machines.file_owner import FileError
 from comitia.service.machine_files import offline_files
 
@@ -265,6 +268,23 @@ def test_an_abandoned_snapshot_releases_the_file(opened: Opener) -> None:
     replay(machine, *[b"x" * WINDOW_BYTES] * 3)
     machine.snapshot()
     assert read(machine, "SELECT 1") == [1]  # this waits until every request has ended
+
+
+@pytest.mark.parametrize(
+    "begin",
+    [Notes.snapshot, lambda machine: machine.contents(ContentQuery())],
+    ids=["copy", "hash"],
+)
+def test_unfinished_work_does_not_keep_its_member_in_memory(tmp_path: Path, begin) -> None:
+    machine = InProcessNotes()
+    machine.open_files(offline_files(tmp_path))
+    replay(machine, *[b"x" * WINDOW_BYTES] * 3)
+    machine.work = begin(machine)  # a member and its work are one cycle
+    machine.close_files()
+    ended = weakref.ref(machine)
+    del machine
+    gc.collect()
+    assert ended() is None
 
 
 @pytest.mark.parametrize("chunk", [b"N../escape", b"Nother.sqlite", b"Dwithout a name"])
