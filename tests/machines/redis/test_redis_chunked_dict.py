@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 from collections import Counter
 
 import pytest
 
-from comitia.machines.redis import lazy_free
+from comitia.machines.cluster_state import LEVEL
+from comitia.machines.redis import Redis, lazy_free
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.types import chunked_dict
 from comitia.machines.redis.types.hashes import Hash
@@ -108,8 +110,7 @@ def test_positions_are_all_different() -> None:
 
 
 def test_what_is_large_is_freed_a_few_rows_at_a_time() -> None:
-    while lazy_free._parts:
-        lazy_free.free()
+    lazy_free.free_all()
     hash_of(10)
     assert lazy_free._parts == []
     fields = hash_of(10_000)
@@ -122,5 +123,21 @@ def test_what_is_large_is_freed_a_few_rows_at_a_time() -> None:
     before = len(lazy_free._parts)
     lazy_free.free()
     assert len(lazy_free._parts) < before - lazy_free.FEW  # the more there are, the more
-    while lazy_free._parts:
-        lazy_free.free()
+    lazy_free.free_all()
+
+
+def test_a_snapshot_is_loaded_only_after_an_earlier_state_is_freed() -> None:
+    earlier = Redis(LEVEL)
+    earlier.apply([[b"HSET", b"large", *(b"%d" % number for number in range(20_000))]])
+    header, *chunks = earlier.snapshot()
+    del earlier
+    gc.collect()  # as when a member restarts inside its process
+    assert lazy_free._parts
+
+    def read_chunks():
+        yield header
+        assert not lazy_free._parts
+        yield from chunks
+
+    (later := Redis()).restore(read_chunks())
+    assert later.read([[b"HLEN", b"large"]]) == [10_000]

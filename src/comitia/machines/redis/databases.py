@@ -352,6 +352,7 @@ class Databases:
         Raises DecodeError if they are invalid, and UnsupportedLevel if their feature level is too
         new for this version.  After any error, this object is discarded.
         """
+        lazy_free.free_all()  # the queue may hold an earlier state, and two states may not fit
         try:
             self._load(header, chunks)
         except BaseException:

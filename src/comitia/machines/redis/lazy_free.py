@@ -43,3 +43,9 @@ def free() -> None:
     """Free some chunks from the lazy-free queue of deleted values; more if the queue is long."""
     if _parts:
         del _parts[-max(FEW, len(_parts) >> 5) :]
+
+
+def free_all() -> None:
+    """Empty the lazy-free queue, in steps between which other threads can run."""
+    while _parts:
+        free()
