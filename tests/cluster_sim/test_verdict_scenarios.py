@@ -310,7 +310,8 @@ def test_outvoted_data_do_not_help_to_outvote_the_member_that_is_right(simulated
 def test_a_trouble_of_several_members_passes_without_an_operator(trouble):
     settings = ClusterSettings(faults=(trouble,), service="couchdb", nodes=3, seconds=1)
     # With most seeds the hang holds up the event loop too, which then has nothing left to report.
-    plan = draw_plan(4 if trouble == "disk-hang" else 1, settings)
+    # With some, a full disk stops the log before it can stall a service.
+    plan = draw_plan({"disk-hang": 4, "no-space": 2}.get(trouble, 1), settings)
     (fault,) = plan.faults
     result = run(protocols.load("raft"), plan._replace(faults=(fault._replace(lasts_s=3),)))
     assert result.violation is None

@@ -56,7 +56,11 @@ def test_soon_after_a_command_a_killed_member_does_not_execute_it_again(tmp_path
         host = host_of(shop)
         for count in (1, 2):
             assert shop.invoice(100) == 119
-            wait(lambda: host.snapshots.durable_slot == host.applied, "the snapshot")
+            # The answer can come before the host counts its command as applied.
+            wait(
+                lambda least=count: host.snapshots.compaction.snapshot_count >= least, "a snapshot"
+            )
+            wait(lambda: host.snapshots.durable_slot == host.applied, "its durability")
             assert host.snapshots.compaction.snapshot_count == count
         copy_in_use(tmp_path / "running", tmp_path / "killed")
     with comitia.open(shop_class(HIGHER_TAX), tmp_path / "killed") as shop:

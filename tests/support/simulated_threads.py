@@ -60,6 +60,9 @@ class Lock:
         self._owners.pop()
         announce(self)
 
+    def locked(self):
+        return bool(self._owners)
+
     def _is_owned(self):
         return getcurrent() in self._owners
 
