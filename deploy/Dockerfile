@@ -1,6 +1,7 @@
 # From the root of the repository: docker build -t comitia -f deploy/Dockerfile .
 # The first image has a compiler for the extension in C; the second needs none.
-FROM python:3.12 AS build
+# Python 3.14 is the newest for which the extra `store` has wheels.
+FROM python:3.14 AS build
 
 COPY pyproject.toml hatch_build.py LICENSE /src/
 COPY CHANGELOG.md CONTRIBUTING.md README.md README.zh-CN.md SECURITY.md /src/
@@ -10,7 +11,7 @@ COPY docs /src/docs
 COPY examples /src/examples
 RUN COMITIA_EXTENSION=required pip wheel --no-deps -w /wheels /src
 
-FROM python:3.12-slim
+FROM python:3.14-slim
 
 RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -r /var/lib/apt/lists/*
 COPY --from=build /wheels /wheels
