@@ -14,7 +14,7 @@ jobs:
     name: .ci/${{ github.event_name == 'workflow_dispatch' && 'release' || 'run' }}
     runs-on: ubuntu-24.04
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --init --privileged # tests mount small disks and trace processes
     timeout-minutes: 360
     steps:
@@ -87,7 +87,7 @@ jobs:
           init-shell: none
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version-file: .node-version
       - run: git config --global --add safe.directory "$PWD"
       - run: bash .ci/${{ github.event_name == 'workflow_dispatch' && 'release' || 'run' }}
       - if: github.event_name != 'workflow_dispatch' # a release has run these tests
