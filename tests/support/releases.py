@@ -35,6 +35,8 @@ RELEASES = {
 NEWEST = list(RELEASES)[-1]
 BEFORE_THIS_LEVEL = [commit for commit, each in RELEASES.items() if each.feature_level < LEVEL][-1]
 """The newest release for which a cluster must hold its level, to keep a way back."""
+WITH_IMMUTABLES = "ba993eb", "922c7a3", "1dfa304"
+"""These releases import the library `immutables`."""
 
 
 def releases_since(first: str) -> list[str]:
@@ -62,6 +64,8 @@ def source_of(commit: str, folder: Path) -> Path:
     """Unpack the package of a released version into `folder`; return its place for `sys.path`."""
     with tarfile.open(fileobj=BytesIO(git("archive", commit, "src", needs=commit))) as tar:
         extract(tar, folder)
+    if commit in WITH_IMMUTABLES:
+        pytest.importorskip("immutables", reason="immutables has no wheels for this Python")
     return folder / "src"
 
 
