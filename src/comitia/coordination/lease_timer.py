@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from comitia.coordination.errors import Lost, Unreachable
 from comitia.system import time as clocks
+from comitia.system.tasks import shield
 
 R = TypeVar("R")
 
@@ -89,7 +90,7 @@ class SingleFlight(Generic[R]):
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._call())
             self._task.add_done_callback(lambda task: task.cancelled() or task.exception())
-        return await asyncio.shield(self._task)
+        return await shield(self._task)
 
 
 _cancellations: set[asyncio.Future[None]] = set()

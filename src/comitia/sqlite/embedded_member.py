@@ -34,6 +34,7 @@ from comitia.service.member_process import stop_signal_event
 from comitia.sqlite.embedded import LOCKED, POLL_S, SETTINGS_VARIABLE, MemberSettings
 from comitia.system.event_loop import run
 from comitia.system.posix import fcntl
+from comitia.system.tasks import shield
 
 PROGRESS_S = 1.0
 
@@ -69,13 +70,13 @@ async def serve(settings: MemberSettings) -> None:
                 while host.view.leader is None or host.applied < host.view.last:
                     await asyncio.sleep(POLL_S)
             if server.application.feature_levels.exceeds_setting:
-                await asyncio.shield(host.failure)
+                await shield(host.failure)
         sockets = {"sql": open_listener(host.storage.directory)}
         await server.wait(sockets)
         if not replays_first:
             await member.start(peers)
         await server.serve(host, ClusterInfo(host), sockets)
-        await asyncio.shield(host.failure)
+        await shield(host.failure)
 
     running = asyncio.create_task(start())
     events = stopped, *member.restart_requests

@@ -5,7 +5,30 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+async def shield(future: asyncio.Future[T]) -> T:
+    """Await `future`, which goes on if the caller is cancelled.
+
+    In that case, the newer versions of `asyncio.shield` log the future's exception, even if another
+    task handles it.  Here asyncio logs only an exception that nobody retrieves.
+    """
+    done = asyncio.Event()  # in `asyncio.wait`, a cancellation leaves a cycle since Python 3.14
+
+    def on_done(_: object) -> None:
+        done.set()
+
+    try:
+        if not future.done():
+            future.add_done_callback(on_done)
+            await done.wait()
+        return future.result()
+    finally:
+        future.remove_done_callback(on_done)
+        del future  # or this frame would form a cycle with the exception
 
 
 class Tasks:

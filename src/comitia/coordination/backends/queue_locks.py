@@ -16,6 +16,7 @@ from comitia.coordination.backends.interface import Claim, Holder, LockBackend
 from comitia.coordination.errors import Lost, Unreachable
 from comitia.coordination.lease_timer import Lease, SingleFlight, elapsed_s, wait_done
 from comitia.system.io_thread import IOThread
+from comitia.system.tasks import shield
 
 R = TypeVar("R")
 
@@ -208,7 +209,7 @@ class QueueBackend(LockBackend):
         )
         # Retrieve the exception even if this coroutine is cancelled, or asyncio logs it.
         state.call.add_done_callback(lambda call: call.cancelled() or call.exception())
-        await asyncio.shield(state.call)
+        await shield(state.call)
         loop, changed, pause_s = asyncio.get_running_loop(), asyncio.Event(), POLL_S
 
         def notify(*event: object) -> None:

@@ -49,6 +49,7 @@ from comitia.coordination.backends.redis_client import (
 from comitia.coordination.errors import Lost, Unreachable, Unsupported
 from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, wait_done
 from comitia.coordination.url_parser import Endpoint
+from comitia.system.tasks import shield
 
 DRIFT, DRIFT_S = 0.01, 0.002
 """The allowance for clock drift: this fraction of the validity time, plus this many seconds."""
@@ -225,7 +226,7 @@ class RedlockBackend(LockBackend):
         state = claim.state = RedlockState(claim.value)
         state.attempt = asyncio.get_running_loop().create_task(self._attempt(claim))
         state.attempt.add_done_callback(lambda _: self._slots.release())
-        return await asyncio.shield(state.attempt)
+        return await shield(state.attempt)
 
     async def _attempt(self, claim: Claim) -> bool:
         """Try once to acquire the lock and a fencing token on a majority of the Redis masters.

@@ -7,7 +7,6 @@ member's state.  It gets the lock only after a linearizable read has found its k
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable
 from typing import Any
 
@@ -24,6 +23,7 @@ from comitia.machines.etcd.record_encoding import Record, is_deletion, key_of, m
 from comitia.machines.etcd.transactions import CREATE, MOD
 from comitia.machines.varints import delimited, number
 from comitia.system.gc import drop_tracebacks
+from comitia.system.tasks import shield
 from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
 
@@ -87,7 +87,7 @@ class LockService:
         put = {"key": key, "value": request.get("value", b""), "lease": lease}
         queueing = self._spawn(self._enqueue(call, prefix, put))
         try:
-            _, created = await asyncio.shield(queueing)
+            _, created = await shield(queueing)
             return await self._wait(call, prefix, key, created), key, created, lease
         except BaseException:
             self._spawn(self._withdraw(call, key, queueing))

@@ -13,6 +13,7 @@ from comitia.engine.sql.machine import Sql
 from comitia.engine.sql.messages import Growth
 from comitia.frontends.sql.peer_channel import SPACE, FreeSpace, own_free_space, peer_channel
 from comitia.service.machine_backend import MachineBackend
+from comitia.system.tasks import shield
 from comitia.wire.hrana import HranaError
 
 
@@ -51,7 +52,7 @@ async def require_everywhere(
     """Raise HranaError unless each member that answers has that many bytes free for `what`."""
     answered: asyncio.Future[list[bytes]] = asyncio.get_running_loop().create_future()
     peer_channel(backend).ask(SPACE, answered.set_result)
-    answers = filter(None, await asyncio.shield(answered))
+    answers = filter(None, await shield(answered))
     others = [msgspec.msgpack.decode(each, type=FreeSpace) for each in answers]
     for space in (own_free_space(backend), *others):
         require(space, what, data, temporary)

@@ -61,6 +61,7 @@ from comitia.system.login_throttle import TooManyAttempts
 from comitia.system.operator_statistics import Excerpt, Reporter
 from comitia.system.posix import resource
 from comitia.system.progress import progress_timeout
+from comitia.system.tasks import shield
 
 OPERATION_S = 15.0
 """How long an operator waits before the outcome counts as unknown."""
@@ -385,7 +386,7 @@ class AdminApi:
         if self._digest_task is None or self._digest_task.done():
             self._digest_task = asyncio.create_task(self._digest())
         try:
-            return json_response(await asyncio.shield(self._digest_task))
+            return json_response(await shield(self._digest_task))
         except TimeoutError as error:
             return error_response(504, str(error))
         except OSError as error:

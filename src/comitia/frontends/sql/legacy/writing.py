@@ -13,6 +13,7 @@ from comitia.frontends.sql.database_access import DatabaseAccess
 from comitia.frontends.sql.outcomes import error_for
 from comitia.frontends.sql.peer_channel import SQLITE, peer_channel, sqlite_version
 from comitia.frontends.sql.writing.tenure import Tenure
+from comitia.system.tasks import shield
 from comitia.wire.hrana import UNAVAILABLE, HranaError, Options
 
 _POLL_S: Final = 0.05
@@ -50,7 +51,7 @@ async def wait_until_writable(databases: DatabaseAccess, options: Options) -> No
     if machine.version is None:  # the first write chooses it
         answered: asyncio.Future[list[bytes]] = loop.create_future()
         peer_channel(databases.backend).ask(SQLITE, answered.set_result)
-        versions = {own, *await asyncio.shield(answered)}
+        versions = {own, *await shield(answered)}
     if versions != {own}:
         raise failure(
             UNAVAILABLE,
