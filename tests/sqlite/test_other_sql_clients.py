@@ -19,7 +19,7 @@ PAGE = Path(__file__).parents[2] / "docs/services/sql-clients.md"
 def node(member: SqlMembers, tmp_path: Path):
     """A function that runs a module of JavaScript, and returns what it prints."""
     if (modules := os.environ.get("NODE_PATH")) is None:
-        pytest.skip("npm install @libsql/client drizzle-orm prisma, and NODE_PATH to where")
+        pytest.skip("npm install @libsql/client drizzle-orm prisma@7, and NODE_PATH to where")
     (tmp_path / "node_modules").symlink_to(modules)
 
     def run(program: str = "", *arguments: str) -> str:
