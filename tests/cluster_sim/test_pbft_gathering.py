@@ -64,7 +64,7 @@ LOADS = {
     "rare long pauses": Load(writes=300, think_s=lambda rng: 0.05 * (rng.random() < 0.05)),
     "distant replicas": Load(distance_s=5e-3, think_s=lambda rng: rng.uniform(0, 10e-3)),
     "slow disks": Load(sync_s=5e-3, think_s=lambda rng: rng.uniform(0, 8e-3)),
-    "taking turns": Load(in_pairs=True),
+    "taking turns": Load(in_pairs=True, writes=800),  # its batches drift, with or without the rule
     "random moments": Load(think_s=lambda rng: rng.expovariate(50)),
     "two distant clients of four": Load(keys=4, writes=100, far_s=1.5e-3),
     "thinking": Load(think_s=lambda rng: rng.uniform(0, 6e-3)),
