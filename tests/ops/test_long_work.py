@@ -176,7 +176,13 @@ def test_a_liar_whose_snapshot_never_ends_prolongs_no_wait(work, monkeypatch, ev
     assert work.now_s <= 2 * busy_replicas.STALLED_S * everyone
 
 
-def test_a_new_replica_of_pbft_is_awaited(work, monkeypatch):
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_new_replica_of_pbft_is_awaited(work, monkeypatch, restarts):
+    def status_of(at):
+        if restarts and work.now_s <= 10:  # at the first refusal, it loads its snapshot
+            raise ConnectionRefusedError
+        return SimpleNamespace(progress=work.progress, applied=0)
+
     def change(nodes, now, wanted, *_):
         if wanted.learners:
             raise membership.LearnersUnsupported("PBFT has no learners")
@@ -187,11 +193,15 @@ def test_a_new_replica_of_pbft_is_awaited(work, monkeypatch):
     monkeypatch.setattr(membership, "change_members", change)
     members = SimpleNamespace(peers=[SimpleNamespace(node=5, http="e")])
     monkeypatch.setattr(membership, "find_coordinator", lambda nodes: (members, "a"))
-    monkeypatch.setattr(
-        membership, "status_of", lambda at: SimpleNamespace(progress=work.progress, applied=0)
-    )
+    monkeypatch.setattr(membership, "status_of", status_of)
     now = Members.of((1, 2, 3, 4))
     work.check(lambda: membership.add_voter((), now, 5, None, print), ChangeRejected)
+
+
+def test_nobody_awaits_a_new_replica_that_has_never_connected(monkeypatch):
+    members = SimpleNamespace(peers=[SimpleNamespace(node=5, http=None)])
+    monkeypatch.setattr(membership, "find_coordinator", lambda nodes: (members, "a"))
+    assert not membership.Newcomer((), 5).is_catching_up("n5 did not catch up")
 
 
 @pytest.mark.parametrize("wait", [supervisor.await_nodes, LocalCluster.wait_until_served])

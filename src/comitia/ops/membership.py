@@ -387,7 +387,8 @@ class Newcomer:
         if at := next((peer.http for peer in peers if peer.node == self._id), None):
             with suppress(OSError):  # it restarts to load a snapshot
                 progress = (status := status_of(at)).progress + status.applied
-        return not self._deadline.has_passed(progress) and self._deadline.has_begun
+        has_run = bool(at) or self._deadline.has_begun  # only the node itself tells that address
+        return not self._deadline.has_passed(progress) and has_run
 
 
 def await_catch_up(

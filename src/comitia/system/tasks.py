@@ -13,7 +13,7 @@ T = TypeVar("T")
 async def shield(future: asyncio.Future[T]) -> T:
     """Await `future`, which goes on if the caller is cancelled.
 
-    In that case, the newer versions of `asyncio.shield` log the future's exception, even if another
+    In that case, Python 3.14's `asyncio.shield` logs the future's exception, even if another
     task handles it.  Here asyncio logs only an exception that nobody retrieves.
     """
     done = asyncio.Event()  # in `asyncio.wait`, a cancellation leaves a cycle since Python 3.14
