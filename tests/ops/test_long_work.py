@@ -204,6 +204,16 @@ def test_nobody_awaits_a_new_replica_that_has_never_connected(monkeypatch):
     assert not membership.Newcomer((), 5).is_catching_up("n5 did not catch up")
 
 
+def test_a_new_replica_is_still_awaited_if_the_next_coordinator_does_not_know_it(monkeypatch):
+    members = SimpleNamespace(peers=[SimpleNamespace(node=5, http="e")])
+    monkeypatch.setattr(membership, "find_coordinator", lambda nodes: (members, "a"))
+    monkeypatch.setattr(membership, "status_of", lambda at: SimpleNamespace(progress=1, applied=0))
+    newcomer = membership.Newcomer((), 5)
+    assert newcomer.is_catching_up("n5 did not catch up")
+    members.peers = []
+    assert newcomer.is_catching_up("n5 did not catch up")
+
+
 @pytest.mark.parametrize("wait", [supervisor.await_nodes, LocalCluster.wait_until_served])
 def test_a_local_cluster_awaits_a_node_that_loads_its_data(work, tmp_path, wait):
     cluster = LocalCluster(tmp_path, {})
