@@ -10,6 +10,7 @@ import pytest
 from node_cluster import Cluster, bound, eventually
 
 from comitia.node.admin.http_server import AdminApi, HttpServer
+from comitia.node.admin.verification import Verifications
 from comitia.node.storage.compaction import SnapshotBusy
 
 BACKUP = (
@@ -71,6 +72,32 @@ def test_a_backup_that_the_node_gives_up_is_cut_off_without_a_traceback(
     monkeypatch.setattr("comitia.node.storage.backup_file.stream", stream)
     asyncio.run(life())
     assert "Traceback" not in caplog.text
+
+
+@pytest.mark.slow
+def test_a_request_that_still_waits_ends_with_the_server_and_without_a_traceback(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    comparing = asyncio.Event()
+
+    async def compare_for_ever(*arguments):
+        comparing.set()
+        await asyncio.Event().wait()
+
+    async def life() -> None:
+        cluster = Cluster(tmp_path, size=1)
+        await cluster.start(1)
+        server, client = await asked(cluster)
+        await eventually(comparing.is_set)
+        (request,) = server._server.server_state.tasks
+        await server.close()
+        assert request.done()  # or it would keep the ended member in memory
+        await cluster.stop_all()
+        client.close()
+
+    monkeypatch.setattr(Verifications, "confirm_backup", compare_for_ever)
+    asyncio.run(life())
+    assert "ASGI" not in caplog.text
 
 
 @pytest.mark.slow

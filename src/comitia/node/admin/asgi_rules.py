@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
 from http import HTTPStatus
 
@@ -31,6 +32,16 @@ class BrowserGuard:
             reason = self._rules.refusal(target, headers, trusts_loopback=self._on_loopback)
         respond = self._app if reason is None else error_response(403, reason)
         await respond(scope, receive, send)
+
+
+def cancellable(app: ASGIApp) -> ASGIApp:
+    """Return `app` for a server that cancels requests, which uvicorn would log as errors."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        with contextlib.suppress(asyncio.CancelledError):  # the request's task ends here anyway
+            await app(scope, receive, send)
+
+    return serve
 
 
 class _LimitedParser(h11.Connection):

@@ -25,7 +25,7 @@ from comitia.kernel import Members, NodeId, QuorumRule, Replica, replace
 from comitia.kernel import Request as NodeRequest
 from comitia.kernel.codec import MALFORMED
 from comitia.node.admin.admin_requests import OperationRefused
-from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol
+from comitia.node.admin.asgi_rules import BrowserGuard, LimitedProtocol, cancellable
 from comitia.node.admin.attestation import attest_status, can_attest
 from comitia.node.admin.certification import OPERATOR, Certification, CertifyRequest
 from comitia.node.admin.event_log import EventLog, NodeEvent
@@ -772,7 +772,7 @@ class HttpServer:
         sockets = [] if listen is None else [listen]
         on_loopback = all(each.getsockname()[0] in ("127.0.0.1", "::1") for each in sockets)
         config = uvicorn.Config(
-            api.app(on_loopback),
+            cancellable(api.app(on_loopback)),
             http="h11",
             log_config=None,
             lifespan="off",
@@ -798,7 +798,7 @@ class HttpServer:
         """Stop the server, giving requests in flight a short time to finish.
 
         Operators' requests that are still pending then fail.  After another short wait, the
-        remaining connections are aborted.
+        remaining connections are aborted, and their requests are cancelled.
         """
         await self._api.peer_port.close()
         if self._api.peer_api is not None:
@@ -817,3 +817,5 @@ class HttpServer:
         # ends such a response.
         for connection in list(self._server.server_state.connections):
             connection.transport.abort()
+        for request in self._server.server_state.tasks:
+            request.cancel()

@@ -21,7 +21,7 @@ from starlette.types import Receive, Scope, Send
 from uvicorn.server import ServerState
 
 from comitia.kernel import NodeId, replace
-from comitia.node.admin.asgi_rules import LimitedProtocol
+from comitia.node.admin.asgi_rules import LimitedProtocol, cancellable
 from comitia.node.admin.attestation import attest_status
 from comitia.node.admin.json_http import error_response, json_response
 from comitia.node.admin.service_health import UNSAVABLE
@@ -94,7 +94,7 @@ class PeerApi:
         self._host, self._routes = host, routes
         self._callers: dict[NodeId, _Caller] = {}
         self._config = uvicorn.Config(
-            self._serve, interface="asgi3", http="h11", log_config=None, lifespan="off", ws="none"
+            cancellable(self._serve), http="h11", log_config=None, lifespan="off", ws="none"
         )
         self._config.load()
         assert isinstance(host.links.keyring, Keyring)
