@@ -188,15 +188,18 @@ def print_peaks(*sizes):
 @pytest.mark.campaign
 @slow
 def test_memory_does_not_grow_with_the_number_of_states(tmp_path):
-    """In memory, the larger search takes a hundred bytes more for each further state."""
-    code = f"from {__name__} import print_peaks; print_peaks(3, 6, 9)"  # the first one imports
+    """In memory, the larger search takes a hundred bytes more for each further state.
+
+    A peak varies by about 128 KiB between runs, so the sizes must be far apart.
+    """
+    code = f"from {__name__} import print_peaks; print_peaks(3, 6, 12)"  # the first one imports
     root = str(Path(__file__).parents[1])
     environment = {**os.environ, "PYTHONPATH": root, "PYTHONHASHSEED": "1"}
     said = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, env=environment)
     _, small, large = map(int, said.split())
-    assert large < small + 40 * (9**4 - 6**4)
-    stored = sum(path.stat().st_size for path in tmp_path.glob("cube-9/pass-1/*/*"))
-    assert stored == 9**4 * (13 + 8)
+    assert large < small + 40 * (12**4 - 6**4)
+    stored = sum(path.stat().st_size for path in tmp_path.glob("cube-12/pass-1/*/*"))
+    assert stored == 12**4 * (13 + 8)
 
 
 _built = count()
