@@ -52,6 +52,23 @@ def test_replication_stays_encrypted_after_a_switch(kind, template, tmp_path, ve
         assert all("certificate verify failed" in each[0].text for each in found.values())
 
 
+def test_a_failed_connection_with_tls_does_not_break_another_of_its_thread(
+    kind, template, tmp_path
+):
+    CertificateAuthority(tmp_path / "certs").certify({1: ()}, 30)
+    files = tmp_path / "certs" / "n1"
+    with contextlib.closing(Deployment(kind, tmp_path, template, names=("db1",))) as db:
+        db.servers.extra = {"db1": f"ssl_cert={files / CERTIFICATE}\nssl_key={files / KEY}\n"}
+        db.servers.start("db1")
+        db.servers.await_server("db1")
+        where = db.servers.addresses["db1"], db.servers.admin, PATIENCE_S
+        with Connection(*where) as healthy:
+            assert healthy.rows("SHOW STATUS LIKE 'Ssl_cipher'")[0]["Value"]
+            with Connection(*where) as failing:
+                failing.abort()  # so it cannot send its last packet
+            assert healthy.value("SELECT SLEEP(0.1)") == 0  # only a read that waits is affected
+
+
 def test_a_server_without_free_connections_is_watched_on_its_reserved_port(
     kind, template, tmp_path
 ):
