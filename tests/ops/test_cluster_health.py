@@ -157,6 +157,37 @@ def test_who_was_removed_by_a_clock_that_was_ahead_is_added_again(tmp_path: Path
     asyncio.run(life())
 
 
+@pytest.mark.parametrize(
+    ("refusal", "stays"),
+    [("n4 did not catch up; is it running?", True), ("a change of membership is under way", False)],
+)
+def test_a_refused_node_stays_in_the_status_only_if_it_is_catching_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refusal: str, stays: bool
+) -> None:
+    """`members add` and `members replace` find it there, and wait for its progress."""
+
+    async def refuse(*arguments: object) -> None:
+        raise OperationRefused(refusal)
+
+    async def life() -> None:
+        cluster = Cluster(tmp_path)
+        await cluster.start_all()
+        leader = await cluster.leader()
+        await cluster.start(4)
+        await eventually(lambda: 4 in leader.links.connected)
+        leader.links.book.amend([AddressEntry(4, cluster.addresses[4], gone=True)])
+        monkeypatch.setattr(leader.operations, "reconfigure", refuse)
+        for _ in range(2):
+            with pytest.raises(OperationRefused, match=refusal[:10]):
+                await leader.operations.reconfigure_with(
+                    frozenset({1, 2, 3, 4}), frozenset(), {4: cluster.addresses[4]}
+                )
+            assert (4 in [peer.node for peer in status(leader, {}).peers]) == stays
+        await cluster.stop_all()
+
+    asyncio.run(life())
+
+
 @pytest.mark.slow
 def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_not_asked(
     tmp_path: Path,

@@ -106,6 +106,8 @@ MEMBERS_CHANGED: Final = (
     "the members or their quorums have changed since the plan; nothing was changed"
 )
 """The reason for refusing a change that has `expected` another configuration."""
+NOT_CAUGHT_UP: Final = "did not catch up"
+"""These words are in the refusal of a new voter that still lags; a later request may add it."""
 
 
 class Reconfigure(Request):

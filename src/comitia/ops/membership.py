@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from comitia.clients.admin import status_of
 from comitia.kernel import Members, replace
+from comitia.kernel.request import NOT_CAUGHT_UP
 from comitia.node.admin.admin_requests import NO_LEARNERS, STILL_LOADING
 from comitia.node.admin.status import NodeStatus
 from comitia.node.intact_copies import risk_remedies
@@ -38,7 +39,6 @@ from comitia.ops.errors import OperationError
 from comitia.ops.leadership import find_coordinator, status_if_leader
 from comitia.ops.quorum_report import describe_rule, zones_of
 from comitia.ops.recovery_advice import rescue
-from comitia.protocols.pbft.membership import NOT_CAUGHT_UP
 from comitia.quorums.rules import Successors, rule_after, system_of
 from comitia.quorums.survival import survival
 from comitia.system import time

@@ -23,7 +23,7 @@ from comitia.kernel import (
     replace,
 )
 from comitia.kernel.leases import LeasingReplica
-from comitia.kernel.request import MEMBERS_CHANGED
+from comitia.kernel.request import MEMBERS_CHANGED, NOT_CAUGHT_UP
 from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.intact_copies import IntactCopies, risk_remedies
@@ -216,8 +216,9 @@ class AdminOperations:
             endangered = copies.endangered_by_members(old_voters, voters, learners, system)
             _refuse_endangered(copies, endangered, without)
             await self.reconfigure(voters, learners, expected, successors)
-        except OperationRefused:
-            self._restore_entries(newcomers, before)
+        except OperationRefused as error:
+            if NOT_CAUGHT_UP not in str(error):  # such a node was reached, and goes on catching up
+                self._restore_entries(newcomers, before)
             raise
 
     def _system_after(self, change: Reconfigure) -> ExpressedSystem:

@@ -23,7 +23,7 @@ from comitia.kernel import (
     received,
     replace,
 )
-from comitia.kernel.request import MEMBERS_CHANGED
+from comitia.kernel.request import MEMBERS_CHANGED, NOT_CAUGHT_UP
 from comitia.protocols.multipaxos.messages import (
     Command,
     Configuration,
@@ -126,7 +126,7 @@ class Membership(Section):
     def on_newcomers_timer(self, out: Out) -> None:
         if self.wanted is not None and not self.proposed:
             names = ", ".join(f"n{n}" for n in self.behind(self.wanted)) or "the new voters"
-            self.end_reconfigure(True, f"{names} did not catch up; do they run?", out)
+            self.end_reconfigure(True, f"{names} {NOT_CAUGHT_UP}; do they run?", out)
             self.peers = self.audience
 
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:

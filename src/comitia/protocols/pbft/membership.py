@@ -34,7 +34,7 @@ import msgspec
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Map, Members, NodeId, Out, Reconfigure, Table, fired, received, replace
-from comitia.kernel.request import MEMBERS_CHANGED
+from comitia.kernel.request import MEMBERS_CHANGED, NOT_CAUGHT_UP
 from comitia.protocols.pbft.keys import Keys
 from comitia.protocols.pbft.limits import max_faulty
 from comitia.protocols.pbft.messages import (
@@ -58,7 +58,6 @@ from comitia.protocols.pbft.state import (
 
 CHANGE_TIMEOUT_MS = 10_000
 """The timeout for new members to catch up, and then for other members to agree."""
-NOT_CAUGHT_UP = "did not catch up"
 RECORD_REFUSAL = (
     "the record names the replicas: each owner approves a change at its own replica, with "
     "`comitia record approve`"

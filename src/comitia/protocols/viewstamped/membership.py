@@ -8,7 +8,7 @@ pauses.
 from __future__ import annotations
 
 from comitia.kernel import Members, NodeId, Out, Reconfigure, fired, received
-from comitia.kernel.request import MEMBERS_CHANGED
+from comitia.kernel.request import MEMBERS_CHANGED, NOT_CAUGHT_UP
 from comitia.protocols.viewstamped.messages import EpochStarted, Group, Op, StartEpoch, View
 from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING
@@ -58,7 +58,7 @@ class Membership(Section):
     def on_warm_up_timer(self, out: Out) -> None:
         if self.reconfigure is not None and not self.ordered:
             names = ", ".join(f"n{n}" for n in self.cold())
-            self.end_reconfigure(f"{names} did not catch up; is it running?", out)
+            self.end_reconfigure(f"{names} {NOT_CAUGHT_UP}; is it running?", out)
 
     def end_reconfigure(self, reason: str, out: Out) -> None:
         """Drop the pending reconfiguration.
