@@ -59,7 +59,7 @@ class Channel:
             if not isinstance(response, Response) or not isinstance(response.result, ClusterResult):
                 raise ConnectionError(_NOT_SQL)
         except BaseException:
-            self._socket.close()
+            self._close_socket()
             raise
         self.cluster, self.leader = response.result, response.leader
         self._patient, self._heard_s = True, 0.0
@@ -95,7 +95,14 @@ class Channel:
         if self._process == os.getpid():
             with contextlib.suppress(OSError):  # the member has closed it first
                 self._socket.shutdown(socket.SHUT_RDWR)  # children may still have the descriptor
+        self._close_socket()
+
+    def _close_socket(self) -> None:
         self._socket.close()
+        if self._target.tls is not None:
+            from comitia.system.tls_errors import clear_tls_errors  # `ssl` is slow to import
+
+            clear_tls_errors()
 
     def _send(self, data: bytes) -> None:
         rest = memoryview(data)

@@ -17,6 +17,7 @@ import pymysql
 
 from comitia.errors import Error
 from comitia.system.addresses import Address
+from comitia.system.tls_errors import clear_tls_errors
 
 DEFAULT_PORT = 3306
 ACCOUNT_PREFIX = "comitia_"
@@ -204,7 +205,7 @@ class Connection:
             driver.close()
         if self._socket is not None:
             self._socket.close()
-        _clear_tls_errors()
+        clear_tls_errors()
 
     def __enter__(self) -> Connection:
         return self.open()
@@ -225,15 +226,6 @@ def _unverified_tls() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
-
-
-def _clear_tls_errors() -> None:
-    """Empty this thread's queue of OpenSSL errors, as Python does for each new TLS object.
-
-    Newer Pythons leave the error of a failed write there, and raise it again at the next read of
-    any other connection (CPython's issue 148594).
-    """
-    _unverified_tls().wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())
 
 
 def _translated(error: Exception) -> ServerError | ConnectionLost:
