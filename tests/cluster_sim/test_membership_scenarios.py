@@ -7,6 +7,7 @@ from replicated_logs import every_log
 from scenario_helpers import redis_at, retried, roles, until
 
 from comitia.kernel import replace
+from comitia.protocols.viewstamped.membership import Membership
 
 pytestmark = pytest.mark.slow
 
@@ -34,6 +35,27 @@ def test_an_id_under_which_two_nodes_run_is_not_added_until_one_has_stopped(simu
         await cluster.wait_until_caught_up()
 
     simulated(scenario, seeds=1)
+
+
+def test_the_operator_learns_that_a_new_replica_lags_and_can_ask_again(simulated, monkeypatch):
+    """`members add` goes on waiting only after this refusal, and not after a timeout."""
+
+    async def scenario(cluster):
+        new = cluster.add_machine()
+        cluster.start(new)
+        await asyncio.sleep(0.3)
+        change = {"voters": [*cluster.ids, new], "places": {new: str(cluster.peer_address(new))}}
+        with monkeypatch.context() as patch:
+            patch.setattr(Membership, "cold", lambda self: self.joining)
+            for _ in range(2):
+                with pytest.raises(OSError, match=f"n{new} did not catch up"):
+                    await cluster.admin(cluster.leader(), "/members", change)
+                assert cluster.hosts()[cluster.leader()].links.book.entry(new)
+        await cluster.admin(cluster.leader(), "/members", change)
+        cluster.ids.append(new)
+        await cluster.wait_until_caught_up()
+
+    simulated(scenario, protocol="viewstamped", seeds=1)
 
 
 @every_log
