@@ -12,6 +12,8 @@ from node_cluster import Cluster, bound, eventually
 from comitia.node.admin.http_server import AdminApi, HttpServer
 from comitia.node.admin.verification import Verifications
 from comitia.node.storage.compaction import SnapshotBusy
+from comitia.node.tls.certificate_authority import CertificateAuthority
+from comitia.node.tls.certificates import Certificates, client_context
 
 BACKUP = (
     b"POST /backup HTTP/1.1\r\nHost: localhost\r\n"
@@ -24,14 +26,20 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("comitia.node.admin.http_server.CLOSING_S", 0.3)
 
 
-async def asked(cluster: Cluster) -> tuple[HttpServer, socket.socket]:
-    """Ask node 1 for a backup and read nothing yet."""
-    listen = bound()
-    server = HttpServer(AdminApi(cluster.hosts[1], {}), listen)
+async def asked(cluster: Cluster, certs: Path | None = None) -> tuple[HttpServer, socket.socket]:
+    """Ask node 1 for a backup and read nothing yet; with TLS, if there is a folder for `certs`."""
+    listen, tls = bound(), None
+    if certs is not None:
+        CertificateAuthority(certs).certify({1: ()}, 30)
+        tls = Certificates(certs / "n1", {1}).clients
+    server = HttpServer(AdminApi(cluster.hosts[1], {}), listen, tls)
     await eventually(lambda: server._server.started)
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
     client.connect(listen.getsockname())
+    if certs is not None:
+        secure = client_context(certs).wrap_socket
+        client = await asyncio.to_thread(secure, client, server_hostname="127.0.0.1")
     client.sendall(BACKUP)
     await eventually(lambda: bool(server._server.server_state.tasks))
     return server, client
@@ -75,8 +83,9 @@ def test_a_backup_that_the_node_gives_up_is_cut_off_without_a_traceback(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("tls", [False, True])
 def test_a_request_that_still_waits_ends_with_the_server_and_without_a_traceback(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, tls: bool
 ) -> None:
     comparing = asyncio.Event()
 
@@ -87,7 +96,7 @@ def test_a_request_that_still_waits_ends_with_the_server_and_without_a_traceback
     async def life() -> None:
         cluster = Cluster(tmp_path, size=1)
         await cluster.start(1)
-        server, client = await asked(cluster)
+        server, client = await asked(cluster, tmp_path / "certs" if tls else None)
         await eventually(comparing.is_set)
         (request,) = server._server.server_state.tasks
         await server.close()

@@ -69,6 +69,12 @@ class LimitedProtocol(H11Protocol):
         self._unset_keepalive_if_required()  # uvicorn keeps that timer after a reset
         super().connection_lost(exc)
 
+    def abort(self) -> None:
+        """Close at once.  Its request learns of that now; with TLS, `connection_lost` is late."""
+        if self.cycle is not None:
+            self.cycle.disconnected = True
+        self.transport.abort()
+
     def handle_events(self) -> None:
         """Parse the input, and start the timeout if it ends within the head of a request."""
         super().handle_events()

@@ -816,6 +816,6 @@ class HttpServer:
         # A client may read a backup too slowly, for instance: aborting the connection always
         # ends such a response.
         for connection in list(self._server.server_state.connections):
-            connection.transport.abort()
+            cast(_HttpConnection, connection).abort()
         for request in self._server.server_state.tasks:
             request.cancel()

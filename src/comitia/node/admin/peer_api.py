@@ -115,7 +115,7 @@ class PeerApi:
         """End the connections of these keys, as when they are replaced or revoked."""
         for caller in filter(None, map(self._callers.get, ids)):
             for connection in list(caller.connections):
-                connection.transport.abort()
+                connection.abort()
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         connection: _Connection | None = scope["state"]["connection"]()
