@@ -21,15 +21,16 @@ SLOW_REPLAY = f"""
 import time
 from comitia.cli import main
 from comitia.node.delivery import Delivery
-from comitia.service import server
+from comitia.service import member_process, server
 
 def apply_slowly(self, slot, value, apply=Delivery.apply):
     time.sleep(0.05 * (slot <= {ENTRIES}))
     apply(self, slot, value)
 
 Delivery.apply, server.CATCH_UP_S = apply_slowly, 0.5
-main()
 """
+# PING passes without a quorum, so the member must elect itself before the short wait above begins.
+AWAIT_ELECTION = "member_process.CLOCK_WAIT_S = 60\n"
 PAGES = {"etcd": "/health", "sql": "/health", "couchdb": "/_up"}
 
 
@@ -72,7 +73,7 @@ def test_a_member_is_ready_only_after_it_has_replayed_its_log(tmp_path: Path, si
         for id in cluster.ids:
             cluster.signal(id, signal.SIGKILL)
         local.settings["timeout_ms"] = "300"
-        local.programs[1] = "-c", SLOW_REPLAY
+        local.programs[1] = "-c", SLOW_REPLAY + (AWAIT_ELECTION if size == 1 else "") + "main()"
         cluster.start(1)
         if size > 1:
             wait(lambda: answer(cluster.redis[1], b"PING\r\n").startswith(b"+PONG"), "open ports")
