@@ -1,13 +1,15 @@
 """The log decides who is a member, whatever the address book says; in virtual time."""
 
 import asyncio
+from functools import partial
 
 import pytest
 from replicated_logs import every_log
 from scenario_helpers import redis_at, retried, roles, until
 
 from comitia.kernel import replace
-from comitia.protocols.viewstamped.membership import Membership
+from comitia.ops.admin_requests import ChangeOutcomeUnknown
+from comitia.ops.membership import plan_addition
 
 pytestmark = pytest.mark.slow
 
@@ -37,23 +39,67 @@ def test_an_id_under_which_two_nodes_run_is_not_added_until_one_has_stopped(simu
     simulated(scenario, seeds=1)
 
 
-def test_the_operator_learns_that_a_new_replica_lags_and_can_ask_again(simulated, monkeypatch):
-    """`members add` goes on waiting only after this refusal, and not after a timeout."""
+async def start_slow_replica(cluster, transfer_s):
+    """Store some data, and start a node whose link needs about `transfer_s` for it."""
+    client, values, bytes_per_s = redis_at(cluster, *cluster.ids), 200, 100_000
+    value_bytes = transfer_s * bytes_per_s // values
+    for key in range(values):
+        await retried(
+            partial(client.execute, b"SET", b"%d" % key, cluster.rng.randbytes(value_bytes))
+        )
+    new = cluster.add_machine()
+    cluster.machine(new).set_bandwidth(bytes_per_s * 8 / 1e6)
+    cluster.start(new)
+    await asyncio.sleep(2)
+    return new
 
+
+@pytest.mark.parametrize("transfer_s", [12, 22])
+def test_one_request_adds_a_replica_that_lags_as_long_as_in_1_2(simulated, transfer_s):
     async def scenario(cluster):
-        new = cluster.add_machine()
-        cluster.start(new)
-        await asyncio.sleep(0.3)
+        new = await start_slow_replica(cluster, transfer_s)
         change = {"voters": [*cluster.ids, new], "places": {new: str(cluster.peer_address(new))}}
-        with monkeypatch.context() as patch:
-            patch.setattr(Membership, "cold", lambda self: self.joining)
-            for _ in range(2):
-                with pytest.raises(OSError, match=f"n{new} did not catch up"):
-                    await cluster.admin(cluster.leader(), "/members", change)
-                assert cluster.hosts()[cluster.leader()].links.book.entry(new)
-        await cluster.admin(cluster.leader(), "/members", change)
+        began_s = cluster.world.now
+        try:
+            await cluster.admin(cluster.leader(), "/members", change)
+        except OSError as error:
+            assert "outcome unknown" in str(error)
+        await until(lambda: all(new in host.view.voters for host in cluster.hosts().values()))
+        assert cluster.world.now - began_s > transfer_s
         cluster.ids.append(new)
+        cluster.machine(new).set_bandwidth(None)
+
+    simulated(scenario, protocol="viewstamped", seeds=1)
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_members_add_awaits_a_lagging_replica_while_it_makes_progress(simulated, dies):
+    async def scenario(cluster):
+        placed = cluster._placed_settings  # by default, only a member's relay reaches the new node
+        cluster._placed_settings = lambda id: placed(id) | {"http": "127.0.0.1:7201"}
+        new, said = await start_slow_replica(cluster, transfer_s=150), []
+        nodes = tuple(str(cluster.address("admin", id)) for id in cluster.ids)
+        address = str(cluster.peer_address(new))
+        command = asyncio.ensure_future(
+            cluster.workstation.call(
+                lambda: plan_addition(nodes, new, address, said.append, learner=False).execute()
+            )
+        )
+        await asyncio.sleep(100)
+        assert not command.done() and said == [f"n{new} is catching up, and does not vote yet"]
+        if dies:
+            cluster.kill(new)
+            with pytest.raises(ChangeOutcomeUnknown):
+                await asyncio.wait_for(command, 100)
+        else:
+            await asyncio.wait_for(command, 300)
+            cluster.ids.append(new)
+            cluster.machine(new).set_bandwidth(None)
+            cluster._placed_settings = placed  # the final checks ask each member directly
+            await cluster.stop(new)
+            cluster.start(new)
         await cluster.wait_until_caught_up()
+        assert set(cluster.hosts()[cluster.leader()].view.voters) == set(cluster.ids)
 
     simulated(scenario, protocol="viewstamped", seeds=1)
 

@@ -17,8 +17,8 @@ from comitia.node.admin.integrity import Integrity
 from comitia.node.admin.verification import Verification
 from comitia.node.file_report import FileReport
 from comitia.node.storage import datadir
-from comitia.ops import backup, local_cluster, membership, supervisor, verify
-from comitia.ops.admin_requests import ChangeRejected
+from comitia.ops import backup, conditional_change, local_cluster, membership, supervisor, verify
+from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected
 from comitia.ops.byzantine import busy_replicas
 from comitia.ops.local_cluster import LocalCluster, NodeFailed
 from comitia.sqlite import embedded
@@ -196,6 +196,23 @@ def test_a_new_replica_of_pbft_is_awaited(work, monkeypatch, restarts):
     monkeypatch.setattr(membership, "status_of", status_of)
     now = Members.of((1, 2, 3, 4))
     work.check(lambda: membership.add_voter((), now, 5, None, print), ChangeRejected)
+
+
+def test_the_writes_that_a_spare_voter_applies_prolong_no_wait(work, monkeypatch):
+    def time_out(*_):
+        raise ChangeOutcomeUnknown("timed out")
+
+    def find_coordinator(*_):
+        return SimpleNamespace(led=True, quorum=0, joint=False, members=now), "a"
+
+    now, said = Members.of((1, 2, 3, 4)), []
+    for module in membership, conditional_change:
+        monkeypatch.setattr(module, "find_coordinator", find_coordinator)
+    monkeypatch.setattr(conditional_change, "_send", time_out)
+    report(monkeypatch, membership, lambda: {4: SimpleNamespace(progress=0, applied=work.progress)})
+    with pytest.raises(ChangeOutcomeUnknown):
+        membership.add_voter((), now, 4, None, said.append, leaving=3)
+    assert work.now_s < 2 * conditional_change.CHANGE_S and not said
 
 
 def test_nobody_awaits_a_new_replica_that_has_never_connected(monkeypatch):

@@ -6,7 +6,7 @@ request whose answer was lost can be sent again.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
@@ -22,6 +22,7 @@ from comitia.ops.cluster_status import ClusterUnreachable
 from comitia.ops.errors import OperationError
 from comitia.ops.leadership import confirmed_replicas, find_coordinator
 from comitia.system import time
+from comitia.system.progress import LoadingDeadline
 from comitia.system.remedy import REPEAT
 
 POLL_S = 0.2
@@ -29,6 +30,8 @@ CHANGE_S = 60.0
 """How long to wait for a change to take effect after its request has timed out."""
 
 Body = Mapping[str, object]
+AskProgress = Callable[[], int | None]
+"""Returns a count that grows while a new member catches up; None if that member does not answer."""
 
 
 def request_configuration(
@@ -38,6 +41,7 @@ def request_configuration(
     path: str,
     body: Body,
     leaving: int = 0,
+    ask_progress: AskProgress | None = None,
 ) -> None:
     """Ask the leader to move from `expected` to `wanted`, and wait until that is committed.
 
@@ -50,7 +54,9 @@ def request_configuration(
     except ChangeOutcomeUnknown:
         if status.quorum and wanted == expected:
             raise  # no status shows whether the replicas have accepted a new key
-        for status, at in poll_coordinator(nodes, CHANGE_S, leaving):
+        # Without learners, a leader lets a new voter catch up first.  PBFT refuses it in time.
+        awaited = ask_progress if status.led and not status.quorum else None
+        for status, at in poll_coordinator(nodes, CHANGE_S, leaving, awaited):
             if status.led and not status.joint and status.members not in (expected, wanted):
                 break  # another change has come before or after this one
             if status.quorum:
@@ -101,13 +107,20 @@ def warnings_for_older(leader: NodeStatus) -> list[str]:
 
 
 def poll_coordinator(
-    nodes: tuple[str, ...], within_s: float, leaving: int = 0
+    nodes: tuple[str, ...],
+    within_s: float,
+    leaving: int = 0,
+    ask_progress: AskProgress | None = None,
 ) -> Iterator[tuple[NodeStatus, str]]:
-    """Yield the coordinator's status and address again and again; skip the times without one."""
-    deadline_s = time.monotonic() + within_s
-    while time.monotonic() < deadline_s:
+    """Yield the coordinator's status and address again and again; skip the times without one.
+
+    With `ask_progress`, `within_s` counts from the last progress.
+    """
+    deadline, progress = LoadingDeadline(within_s), None
+    while not deadline.has_passed(progress):
         with suppress(ClusterUnreachable):
             yield find_coordinator(nodes, leaving)
+            progress = ask_progress() if ask_progress else None
         time.sleep(POLL_S)
 
 

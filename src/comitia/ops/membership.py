@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from typing import NamedTuple
 
 from comitia.clients.admin import status_of
@@ -27,8 +27,10 @@ from comitia.node.intact_copies import risk_remedies
 from comitia.node.member_names import name_number, with_names
 from comitia.ops.admin_requests import ChangeIncomplete, ChangeOutcomeUnknown, ChangeRejected
 from comitia.ops.byzantine.tolerance import describe_size
+from comitia.ops.cluster_status import cluster_status
 from comitia.ops.conditional_change import (
     POLL_S,
+    AskProgress,
     accepted_risks,
     members_body,
     poll_coordinator,
@@ -283,6 +285,7 @@ def change_members(
     leaving: int = 0,
     without: Collection[str] = (),
     successors: Successors = (),
+    ask_progress: AskProgress | None = None,
 ) -> None:
     """Change the members from `expected` to `wanted`, and wait until that has taken effect.
 
@@ -295,7 +298,7 @@ def change_members(
     body = members_body(wanted) | {"places": addresses or {}, "replaces": dict(successors)}
     body |= accepted_risks(status, without)
     try:
-        request_configuration(nodes, expected, wanted, "/members", body, leaving)
+        request_configuration(nodes, expected, wanted, "/members", body, leaving, ask_progress)
     except ChangeRejected as error:
         if status.quorum:
             raise  # a single replica may have written a part of the text
@@ -359,18 +362,28 @@ def add_voter(
                     change_members(nodes, now, _without(now, leaving), leaving=leaving)
                     now = _without(now, leaving)
                     progress.append(f"n{leaving} has left")
+        report_lag = cache(partial(on_progress, f"n{id} is catching up, and does not vote yet"))
         if id in now.learners:
-            on_progress(f"n{id} is catching up, and does not vote yet")
+            report_lag()
             await_catch_up(nodes, id, on_progress, leaving)
         wanted, successors = after_joining(now, id, leaving), _successors(now, id, leaving)
         newcomer = Newcomer(nodes, id)
+
+        def ask_progress() -> int | None:
+            report_lag()
+            status = cluster_status(nodes).found.get(id)
+            return None if status is None else status.progress + status.applied
+
+        awaited = None if id in now.voters | now.learners else ask_progress
         while True:
             try:
-                return change_members(nodes, now, wanted, addresses, leaving, without, successors)
+                return change_members(
+                    nodes, now, wanted, addresses, leaving, without, successors, awaited
+                )
             except ChangeRejected as rejection:
                 if id in now.learners or not newcomer.is_catching_up(str(rejection)):
                     raise
-            on_progress(f"n{id} is catching up, and does not vote yet")
+            report_lag()
 
 
 class Newcomer:

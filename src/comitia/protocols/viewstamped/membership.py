@@ -14,8 +14,8 @@ from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING
 
 WARM = 64  # a new replica fewer ops behind than this counts as caught up
-WARM_UP_MS = 12_000
-"""How long new replicas may lag.  The refusal must come before an operator's request times out."""
+WARM_UP_MS = 30_000
+"""How long new replicas may lag.  Released programs rely on it: they send their request once."""
 
 
 class Membership(Section):
