@@ -132,8 +132,11 @@ def test_sim_restarts_only_for_another_hash_seed(monkeypatch, options, restarts)
 
 
 def test_a_time_limit_needs_no_signal(windows):
-    with pytest.raises(OutOfTime), time_limit(0.01):
+    def spin():  # in its own frame: Python 3.14 can skip the handlers around an inlined `any`
         any(False for _ in itertools.count())
+
+    with pytest.raises(OutOfTime), time_limit(0.01):
+        spin()
     with time_limit(1e12):  # its end does not wait for the timer
         pass
 
